@@ -402,6 +402,13 @@ impl Discovery {
         self.answers_from(self.peer_addresses().iter().chain(&moved))
     }
 
+    /// Returns the last hello of each peer that has ever answered.
+    pub fn last_hellos(&self) -> Vec<Hello> {
+        let addresses = self.peer_addresses();
+        let slots = self.inner.slots.lock();
+        addresses.iter().filter_map(|at| Some(slots.get(at)?.hello.as_ref()?.1.clone())).collect()
+    }
+
     /// Returns the last answer or error from each seed address.
     pub fn seed_answers(&self) -> Vec<PeerAnswer> {
         let seeds = self.inner.seeds.lock().clone();

@@ -29,11 +29,12 @@ impl RoleService {
     ) -> Result<AdminReply, CausedFault> {
         let storage = &self.parts.storage;
         let me = match &request {
-            // Run discovery first, because a new node may have contacted only a follower so far.
-            MemberRequest::Add(_) => self.send_hellos().await.0,
-            MemberRequest::Show | MemberRequest::Remove(_) => self.own_hello().await,
+            // Run discovery first, because a new node may have contacted only a follower so far,
+            // and a member may have just restarted with another list.
+            MemberRequest::Add(_) | MemberRequest::Remove(_) => self.send_hellos().await.0,
+            MemberRequest::Show => self.own_hello().await,
         };
-        let peers = self.parts.discovery.answers();
+        let peers = self.parts.discovery.last_hellos();
         let list = match request {
             MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)
                 if !(1..=NODES_MAX).contains(&nodes.len()) =>

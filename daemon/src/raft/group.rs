@@ -232,7 +232,7 @@ impl RaftGroup {
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
-        peers: &[PeerAnswer],
+        peers: &[Hello],
     ) -> Result<MemberList, CausedFault> {
         self.members.handle_member_request(wanted, me, peers).await
     }

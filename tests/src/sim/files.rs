@@ -74,6 +74,10 @@ impl Files {
 
     /// Switches a node to its other address, from its next start on.
     pub(super) fn move_node(&self, at: usize) {
+        // The others would list a stale address, and rightly refuse new members until a restart.
+        if self.founding == Some(Founding::Peers) && at < self.founders {
+            return;
+        }
         if let Some(machine) = self.machines.lock().get_mut(at) {
             machine.has_moved ^= true;
         }

@@ -116,7 +116,7 @@ impl Members {
         self: &Arc<Self>,
         wanted: Wanted<'_>,
         me: &Hello,
-        peers: &[PeerAnswer],
+        peers: &[Hello],
     ) -> Result<MemberList, CausedFault> {
         let format = self.engine.format();
         let mut advice = Vec::new();
@@ -141,7 +141,7 @@ impl Members {
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
-        peers: &[PeerAnswer],
+        peers: &[Hello],
     ) -> Result<(), CausedFault> {
         let is_removal = matches!(wanted, Wanted::Removed(_));
         let recent =

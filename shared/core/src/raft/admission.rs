@@ -22,8 +22,8 @@ fn conflict_error(text: String, hint: impl Into<String>) -> Fault {
 pub struct Admission<'a> {
     /// The leader's own hello.
     pub me: &'a Hello,
-    /// The latest answers of the other members.
-    pub peers: &'a [PeerAnswer],
+    /// The last hello of each other member, even if it is silent now.
+    pub peers: &'a [Hello],
     /// The current members of the group.
     pub seats: &'a Seats,
     /// The membership changes requested so far.
@@ -68,19 +68,11 @@ impl Admission<'_> {
         let joining = self.roster.joining().iter().filter(|it| !gone.contains(&it.node)).chain(new);
         let voters: BTreeMap<&str, &str> =
             staying.chain(joining.map(|it| (&*it.node, &*it.address))).collect();
-        let answered = self.peers.iter().filter_map(|it| it.hello.as_ref().ok());
-        let hellos: Vec<_> = answered.chain([self.me]).collect();
-        // A silent node still has its file, unless it has moved away from that address.
-        let is_silent_node = |address: &str| {
-            let is_removed = |(node, last)| last == Some(address) && !voters.contains_key(node);
-            self.seats.all.iter().any(|seat| seat.address == address)
-                || self.roster.removed().any(is_removed)
+        let hellos: Vec<_> = self.peers.iter().chain([self.me]).collect();
+        // A node that was never heard, has moved or was removed may still have its old file.
+        let agrees = |with: &Hello, address: &str| {
+            hellos.iter().all(|it| it.address != address || it.fingerprint == with.fingerprint)
         };
-        let agrees =
-            |with: &Hello, address: &str| match hellos.iter().find(|it| it.address == address) {
-                Some(hello) => hello.fingerprint == with.fingerprint,
-                None => is_silent_node(address),
-            };
         let is_outvoted_founder = |hello: &&&Hello| {
             let is_listed = |address: &&&str| hello.members.iter().any(|it| it == **address);
             self.seats.all.iter().any(|seat| seat.id == hello.raft_id)
@@ -400,13 +392,17 @@ mod tests {
         let new = [4, 5, 6].map(|id| answer(hello(id)));
         for (second, is_allowed) in [(founder(2), false), (with_join(founder(2)), true)] {
             // The third founder is silent.
-            let (me, peers, roster) = (&founder(1), &[answer(second)], &roster(&[], &[]));
+            let (me, peers, roster) = (&founder(1), &[second], &roster(&[], &[]));
             let three = Admission { me, peers, seats: &seats("vvv"), roster, format: Format(3) };
             assert!(three.add(&new[..2]).is_ok());
             assert_eq!(three.add(&new).is_ok(), is_allowed);
             let five = Admission { seats: &seats("vvvvv"), ..three };
             assert!(five.remove(&["n3".to_owned(), "n4".to_owned()]).is_ok());
             assert_eq!(five.remove(&["n2".to_owned(), "n3".to_owned()]).is_ok(), is_allowed);
+            let mut moved = seats("vvv");
+            moved.all[2].address = "elsewhere:1".to_owned();
+            let moved = Admission { seats: &moved, ..three };
+            assert_eq!(moved.remove(&["n2".to_owned()]).is_ok(), is_allowed);
         }
     }
 }

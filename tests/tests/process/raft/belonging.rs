@@ -238,6 +238,7 @@ async fn other_roles_do_not_report_a_removed_voter_as_down() {
     let mut cluster = Cluster::start(4).await;
     let queue = start_queue_node(&mut cluster, &[1]).await;
     remove(&mut cluster, &[0]).await;
+    assert!(cluster.nodes[0].tail(3).contains(&cluster.nodes[1].listen), "it names the members");
     dsctl::run(&queue.listen, &["cluster", "wait", "--for", "all-up", "--timeout", "30s"])
         .await
         .expect(0);

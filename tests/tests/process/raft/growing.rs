@@ -199,7 +199,6 @@ async fn the_first_node_needs_join_to_remove_itself_and_can_rejoin_after_a_wipe(
     cluster.wait_for_convergence().await;
     dsctl::run(&first, &remove).await.expect(0);
     assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
-    assert!(cluster.nodes[0].tail(3).contains(&cluster.nodes[1].listen), "it names the members");
     cluster.node(0).wipe();
     spawn_and_add(&mut cluster, &[0]).await;
     assert_lock_still_held(&first).await;
