@@ -1,4 +1,4 @@
-//! Prevents a node with all roles from losing track of its data when the host name or the working
+//! Prevents a node from losing track of its data when the host name or the working
 //! directory changes. The default `NODE_ID` and DATA_DIR depend on them.
 
 use std::fs;
@@ -13,7 +13,9 @@ use crate::raft::storage::identity::Owner;
 
 /// Returns the owner of each role's data in `dir`.
 fn data_owners(dir: &Path) -> impl Iterator<Item = Owner> {
-    Role::ALL.iter().filter_map(|role| Owner::read_from_dir(&RealFs, &dir.join(role.as_str())).ok())
+    // A node with one role keeps its data in the directory itself.
+    let dirs = Role::ALL.iter().map(|role| dir.join(role.as_str())).chain([dir.to_owned()]);
+    dirs.filter_map(|dir| Owner::read_from_dir(&RealFs, &dir).ok())
 }
 
 /// Returns the name of the node that owns `dir`, if that node has joined a cluster.
@@ -84,12 +86,12 @@ pub(super) fn record_default_data_dir(resolved: &Resolved) {
 
 /// Refuses to create a default DATA_DIR while the data of the node's last start exists elsewhere.
 ///
-/// A node without other members and without a secret is exempt, because test scripts start such
-/// nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`] instead.
+/// A node without a secret is exempt if it has one role or no other members, because test scripts
+/// start such nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`].
 pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
     let config = &resolved.config;
     let now = &resolved.config.data_dir;
-    if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
+    if !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
         return Ok(());
     }
     let Some(before) = data_dir::previous_data_dir(config)
@@ -100,7 +102,8 @@ pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), R
     // A node that was grown into a cluster may still have no `JOIN`, and would found a second one.
     let names_members = !config.join.is_empty() || !config.peers.is_empty();
     let has_grown = data_owners(Path::new(&before)).any(|owner| owner.has_other_members);
-    if !names_members && !has_grown && config.security.secret.is_none() {
+    let may_be_scratch = !config.has_all_roles || (!names_members && !has_grown);
+    if may_be_scratch && config.security.secret.is_none() {
         return Ok(());
     }
     let message = format!("the default {now} does not exist, but this node has data in {before}");

@@ -167,6 +167,14 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
          dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
     let scratch = run_script(folder.path(), scratch).await;
     assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
+
+    let single = "NODE_TYPE=lock NODE_ID=single NODE_PORT=8001";
+    let first =
+        format!("{single} dsd & dsctl cluster wait --for all-up --timeout 60s; kill $!; wait");
+    run_script(folder.path(), &first).await.expect(0);
+    let moved = format!("cd other; {single} {} timeout 20 dsd", enable_cluster_secret().trim());
+    let moved = run_script(folder.path(), &moved).await;
+    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
 }
 
 #[tokio::test]
