@@ -1,8 +1,6 @@
 //! `dsctl lock run`.
 
 use std::cell::Cell;
-use std::ffi::OsString;
-use std::path::Path;
 use std::time::Duration;
 
 use dsync::oneshot_acquire::{AcquireRequest, WAITING};
@@ -10,7 +8,7 @@ use dsync_core::Code;
 use dsync_core::lock::wait::Withdrawal;
 use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec};
 use dsync_core::protocol::name::Name;
-use rustix::process::{Signal, geteuid};
+use rustix::process::Signal;
 
 use crate::child::{self, SpawnOptions};
 use crate::ctx::random_id;
@@ -32,8 +30,6 @@ use super::{BY_HOLD, BY_RUN, Ctx, owner};
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Programs that run a command as another user, whose processes only root may kill.
-const USER_SWITCHERS: [&str; 5] = ["sudo", "doas", "su", "pkexec", "run0"];
 
 impl Execute for Run {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
@@ -41,21 +37,9 @@ impl Execute for Run {
     }
 }
 
-/// Refuses a command that would run on beside the next holder if the lock were lost.
-fn check_stoppable(command: &[OsString], is_root: bool) -> Result<()> {
-    let program = command.first().and_then(|program| Path::new(program).file_name()?.to_str());
-    match program.filter(|name| !is_root && USER_SWITCHERS.contains(name)) {
-        None => Ok(()),
-        Some(name) => Err(Failure::usage(format!(
-            "{name} runs the command as another user, so dsctl could not stop it if the lock is lost"
-        ))
-        .hint("run dsctl as that user too, as in `sudo dsctl lock run NAME -- COMMAND`")),
-    }
-}
-
 /// Holds locks while a command runs, and returns its exit code.
 async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
-    check_stoppable(&args.command, geteuid().is_root())?;
+    child::check_stoppable(&args.command)?;
     let mut signals = Signals::listen_for_forwarding(args.foreground)?;
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`lock run` does not use the request id: every invocation runs the command");
@@ -253,16 +237,6 @@ mod tests {
         let two =
             parse_request(&["dsctl", "lock", "run", "a", "--no-wait", "--", "true"]).unwrap().ask;
         assert_eq!(two.wait, ms(0));
-    }
-
-    #[test]
-    fn only_root_may_run_a_command_through_sudo() {
-        let check = |words: [&str; 2], is_root| {
-            check_stoppable(&words.map(OsString::from), is_root).map_err(|failure| failure.exit)
-        };
-        assert_eq!(check(["/usr/bin/sudo", "job"], false), Err(Exit::Usage));
-        assert_eq!(check(["sudo", "job"], true), Ok(()));
-        assert_eq!(check(["man", "sudo"], false), Ok(()));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::child::IdleGuardians;
+use crate::child::{IdleGuardians, check_stoppable};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_code_for_signal};
@@ -110,6 +110,7 @@ impl Execute for Work {
 
 /// Runs a command for each job, until it is stopped or no job is left.
 async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
+    check_stoppable(&args.command)?;
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`queue work` does not use the request id: every run takes new jobs");
     }

@@ -208,6 +208,14 @@ async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
     let tool = cluster.folder().join("dsctl");
     fs::copy(binaries::dsctl(), &tool).unwrap();
     let [tool, become_root] = [&tool, &become_root].map(|path| path.to_str().unwrap());
+    for verb in [["lock", "run"], ["queue", "work"]] {
+        let mut run = Command::new("setpriv");
+        run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool]).args(verb);
+        run.args(["name", "--", "sudo", "true"]).env_clear().env("PATH", "/usr/bin:/bin");
+        run.env("DSCTL_ENDPOINTS", cluster.endpoints());
+        let refused = dsctl::run_command(run).await;
+        assert!(refused.expect(64).stderr.contains("could not stop it"), "{refused}");
+    }
     let mut run = Command::new("setpriv");
     // The lock name must be unique, because the search below also sees processes of other tests.
     run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool, "lock", "run", "setuid"]);
