@@ -15,7 +15,7 @@ class Stuck(PageTest):
     def test_stuck_queues_are_listed_and_a_click_frees_one(self) -> None:
         node = self.enterContext(dev())
         for queue, limits in {"lonely": {}, "single": {"max_in_flight": 1}, "fifo": {"max_per_group": 1}}.items():
-            node.do("queue/limit", queue, "", warn_after="1ms", **limits)
+            node.do("queue/limit", queue, "", warn_after="1ms", **{"max_per_group": 0, **limits})
             for job in "ab":
                 node.do("queue/push", queue, "x", id=job, group="g")
             if limits:

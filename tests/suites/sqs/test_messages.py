@@ -125,6 +125,15 @@ def test_a_large_group_holds_up_others_unless_groups_are_limited(sqs: Any, url: 
         by_http(nodes[0], f"limit/{name}?max_per_group=2")
 
 
+def test_create_queue_keeps_a_limit_that_equals_the_default(sqs: Any, name: str, nodes: list[str]) -> None:
+    by_http(nodes[0], f"limit/{name}-ordered?max_per_group=1")
+    url = sqs.create_queue(QueueName=f"{name}-ordered")["QueueUrl"]
+    for body in "ab":
+        sqs.send_message(QueueUrl=url, MessageBody=body, MessageGroupId="g")
+    assert [message["Body"] for message in receive(sqs, url, MaxNumberOfMessages=2)] == ["a"]
+    sqs.delete_queue(QueueUrl=url)
+
+
 def test_the_spellings_of_celery_and_php(connect: Callable[..., Any], url: str) -> None:
     def as_php(request: Any, **_: object) -> None:
         del request.headers["amz-sdk-invocation-id"]

@@ -54,7 +54,8 @@ impl Queues {
 
     /// Creates a queue that warns immediately, and pushes the jobs a, b and c in one group.
     async fn fill(&self, queue: &str, limits: &str) {
-        self.run(format!("limit {queue} --warn-after 1ms {limits}").trim()).await;
+        self.run(&format!("limit {queue} --warn-after 1ms --max-per-group 0")).await;
+        self.run(format!("limit {queue} {limits}").trim()).await;
         for id in ["a", "b", "c"] {
             self.run(&format!("push {queue} x --id {id} --group g")).await;
         }

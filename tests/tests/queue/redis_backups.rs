@@ -6,8 +6,8 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::Census;
 use dsync_core::queue::redis::{BACKUP, BackupStep};
 use dsync_core::queue::{
-    Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult, Receipt, SettingsChange,
-    Trim,
+    Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult, Receipt, Settings,
+    SettingsChange, Trim,
 };
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
@@ -110,6 +110,9 @@ impl Store {
 async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
     for at_once in [false, true] {
         let mut store = Store::new().await;
+        // Under a limit, a delivery would also change the job's standing in its group.
+        let settings = Settings { max_per_group: 0, ..Settings::default() };
+        store.run(Command::Configure { settings });
         store.push(job("earlier", "x"));
         store.drain(at_once);
         for number in 0..700 {

@@ -151,6 +151,8 @@ pub(crate) async fn a_successor_keeps_the_options_of_its_push(place: &Deployment
 
 pub(crate) async fn a_schedule_pushes_its_job_with_all_options(place: &Deployment) {
     let (it, user) = (Library::for_deployment(place), place.at(0));
+    // Under a limit, the purged lease would keep the group's slot.
+    it.queue.configure(Settings { max_per_group: 0, ..Settings::default() }).await.unwrap();
     let timing = Timing::Every { interval_ms: 1_000 };
     let schedule = Schedule { timing, missed: Missed::RunOnce, job: job_with_all_options() };
     // The first job comes from the scheduler, and the last from the request to run it now.

@@ -58,7 +58,7 @@ fn removing_a_group_limit_admits_waiting_jobs_in_bounded_batches() {
         bench.run(Command::push((0..GROUPS).map(grouped).collect()));
     }
     let receipts = bench.pop(1_000).into_iter().map(|delivery| delivery.receipt).collect();
-    bench.configure(Settings::default());
+    bench.configure(Settings { max_per_group: 0, ..Settings::default() });
     bench.settle(Command::ack(receipts));
     assert!(bench.stats().ready < JOBS / 2, "{:?}", bench.stats());
 

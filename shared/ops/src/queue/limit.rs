@@ -92,6 +92,8 @@ impl Limit {
             burst: self.burst,
             dedup_ms: self.dedup.map(human::millis),
             max_per_group: self.max_per_group,
+            // Store even the default, or a later `CreateQueue` of SQS would lift the limit.
+            creates: self.max_per_group.is_some(),
             // Store the default value of `warn_after` as unset, so that the doctor again adapts the
             // threshold to the queue, for example to its longest jobs.
             warn_after_ms: self
@@ -113,6 +115,7 @@ impl Operation for Limit {
         let (mut limits, mut settings) = fetch_limits_and_settings(backend, queue).await?;
         if self.warn_after.is_some()
             || self.dead_letters.is_some()
+            || change.creates
             || change.limits(&limits) != limits
             || change.settings(Some(settings)) != Some(settings)
         {

@@ -154,8 +154,8 @@ async fn queue_defaults_apply_to_omitted_options(q: &Queues) {
 
 async fn an_empty_pop_names_the_limit_that_was_reached(q: &Queues) {
     for (queue, limit, words) in [
-        ("a", "--max-in-flight 1", "jobs in flight, 1"),
-        ("b", "--rate 1/h", "rate of 1/h"),
+        ("a", "--max-in-flight 1 --max-per-group 0", "jobs in flight, 1"),
+        ("b", "--rate 1/h --max-per-group 0", "rate of 1/h"),
         ("c", "--max-per-group 1", "jobs per group, 1"),
     ] {
         q.ok(&format!("limit {queue} {limit}")).await;

@@ -284,6 +284,7 @@ async fn an_import_keeps_the_order_of_jobs_that_joined_their_group_late() {
     let redis = Redis::start(RedisPlan::default()).await;
     for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
         let run = async |line: &str| run_queue(&cluster, line).await.ok();
+        run("limit q --max-per-group 0").await;
         run("push q x --id redriven --group g").await;
         run(&format!("reject q {}", pop(&cluster, "redriven").await)).await;
         run("push q x --id delayed --group g --delay 1h").await;

@@ -350,6 +350,8 @@ async fn a_large_invalidation_completes_despite_a_short_timeout() {
     let set = dsync::cache::Set::new("x").tag("t").unwrap();
     let sets = (0..60_000).map(|number| (number.to_string(), set.clone()));
     assert!(nodes.client(0).set_many(sets).await.unwrap().iter().all(Result::is_ok));
+    // A follower that is still applying those writes would use up the short timeout.
+    nodes.cluster.wait_for_convergence().await;
     let done = run_cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "3s"]).await.ok();
     assert_eq!(done["deleted"], 60_000);
     assert!(items(&run_cache(&nodes, &["keys"]).await.ok()).is_empty());
