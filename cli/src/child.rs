@@ -122,6 +122,7 @@ struct Launch<'a> {
     pipes: Pipes,
     setup: Setup,
     /// Whether the program that setsid(1) forks takes the place of the command.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only a guardian reads it"))]
     follows_setsid: bool,
 }
 
