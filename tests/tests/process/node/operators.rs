@@ -112,9 +112,14 @@ async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
 async fn an_init_that_times_out_reports_the_unresponsive_address() {
     let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     cluster.spawn_all().await;
+    // A node that is suspended before it listens refuses connections, instead of leaving them unanswered.
+    for node in &cluster.nodes {
+        node.wait_until_logged("listening").await;
+    }
     cluster.node(2).signal(Signal::STOP);
     let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
-    let cause = format!("cannot reach all addresses of JOIN; {}", cluster.nodes[2].listen);
+    let silent = &cluster.nodes[2].listen;
+    let cause = format!("cannot reach all addresses of JOIN; {silent}: no answer");
     assert!(init.code != 0 && init.stderr.contains(&cause), "{init}");
 }
 
