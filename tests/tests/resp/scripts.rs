@@ -175,9 +175,12 @@ async fn a_runaway_script_has_no_effect_and_starves_nobody() {
     }
     nodes.wait_until_serving(3).await;
     let mut client = connect(&nodes, 0).await;
+    // A single allocation of 80 MiB. A growing string could reach the time limit first.
+    let greedy =
+        format!("local s = string.rep(string.rep('x', 1024), 1024) return s{}", "..s".repeat(79));
     for (body, why) in [
         ("local function f() return 1 + f() end f()", "nested too deeply"),
-        ("local s = 'x' while true do s = s .. s end", "64 MiB"),
+        (&greedy, "64 MiB"),
         ("while true do pcall(function() while true do end end) end", "time limit"),
     ] {
         let script = format!("redis.call('set', 'effect', 1) {body}");
