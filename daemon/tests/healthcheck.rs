@@ -1,5 +1,7 @@
-//! Tests `dsd healthcheck` against mock servers at a node's port. The process tests cover a real
-//! node.
+//! Tests `dsd healthcheck` against mock servers at a node's port. The end-to-end tests cover a
+//! real node.
+//!
+//! Because this package has an integration test, `cargo nextest run` builds `dsd` for all tests.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -8,12 +10,11 @@ use std::thread;
 
 use dsync::preamble::Greeting;
 use dsync_core::node::Role;
-use dsync_tests::process::binaries;
 use socket2::{Domain, Socket, Type};
 
 /// Runs a health check of `node-1` at `port`, and returns its exit code and stderr.
 fn run_healthcheck(port: u16, args: &[&str], environment: &[(&str, &str)]) -> (i32, String) {
-    let mut command = Command::new(binaries::dsd());
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dsd"));
     command.arg("healthcheck").args(args).env_clear();
     command.env("NODE_ID", "node-1").env("NODE_PORT", port.to_string());
     command.envs(environment.iter().copied());

@@ -1,6 +1,6 @@
 //! Forbids imports that would create a dependency cycle between two folders.
 
-use dsync_tests::source::sources;
+use dsync_harness::source::sources;
 
 use crate::expand_use_tree;
 

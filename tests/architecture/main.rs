@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use dsync_tests::source::{Source, root, sources};
+use dsync_harness::source::{Source, root, sources};
 use serde_json::Value;
 
 mod layers;
@@ -16,7 +16,7 @@ mod pages;
 mod public_api;
 
 /// The workspace crates that each crate may depend on, in any kind of dependency.
-const ARROWS: [(&str, &[&str]); 9] = [
+const ARROWS: [(&str, &[&str]); 11] = [
     ("dsync-commit", &[]),
     ("dsync-core", &["dsync-derive"]),
     ("dsync", &["dsync-core"]),
@@ -25,7 +25,9 @@ const ARROWS: [(&str, &[&str]); 9] = [
     ("dsync-ops", &["dsync", "dsync-core", "dsync-derive", "dsync-doctor"]),
     ("dsd", &["dsync", "dsync-commit", "dsync-core", "dsync-doctor", "dsync-ops"]),
     ("dsctl", &["dsync", "dsync-commit", "dsync-core", "dsync-doctor", "dsync-ops"]),
-    ("dsync-tests", &["dsync", "dsync-core", "dsync-doctor", "dsync-ops", "dsd"]),
+    ("dsync-harness", &["dsync", "dsync-core", "dsync-doctor", "dsync-ops", "dsd"]),
+    ("dsync-sim", &["dsync", "dsync-core", "dsync-harness", "dsd"]),
+    ("dsync-tests", &["dsync", "dsync-core", "dsync-doctor", "dsync-harness", "dsync-ops", "dsd"]),
 ];
 
 /// The only dependencies allowed for the pure core. No crate that opens files or sockets may be
@@ -219,7 +221,7 @@ fn the_programs_have_no_test_code() {
     };
     let programs = features(&["-p", "dsd", "-p", "dsctl"]);
     assert!(!programs.contains("testing]"), "{programs}");
-    assert!(features(&["-p", "dsync-tests"]).contains("testing]"), "the test sees the feature");
+    assert!(features(&["-p", "dsync-harness"]).contains("testing]"), "the test sees the feature");
 }
 
 #[test]
@@ -365,7 +367,7 @@ fn expand_use_tree(tree: &str, into: &mut Vec<String>) {
 /// These crates set `doctest = false`, so examples in their documentation would never run.
 #[test]
 fn crates_without_doctests_have_no_doc_examples() {
-    let folders = ["daemon/src", "shared/ops/src", "tests/src", "tests/load"];
+    let folders = ["daemon/src", "shared/ops/src", "tests/harness", "tests/sim", "tests/load"];
     let mut found = Vec::new();
     for Source { path, text, .. } in sources() {
         if !folders.iter().any(|at| path.starts_with(at)) {

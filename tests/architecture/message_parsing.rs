@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use dsync_tests::source::{Source, blank_test_items, blank_texts, root, sources};
+use dsync_harness::source::{Source, blank_test_items, blank_texts, root, sources};
 
 /// The modules that may parse messages: exit messages in the log of a container, and the errors of
 /// Redis.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use dsync_tests::source::{pages, root};
+use dsync_harness::source::{pages, root};
 
 /// Maximum size of ARCHITECTURE.md, which must stay a short overview.
 const MAP_BYTES_MAX: usize = 11_000;

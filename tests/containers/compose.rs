@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dsync_tests::process::compose::{Compose, IMAGE, docker};
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{access, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::compose::{Compose, IMAGE, docker};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{access, dsctl};
+use dsync_harness::source::root;
 use tokio::time::{Instant, sleep};
 
 /// Number of running services in the compose file.
@@ -294,7 +294,7 @@ impl Drop for Container {
 #[tokio::test]
 async fn redis_host_localhost_in_a_container_is_diagnosed() {
     let name = format!("dsynctest{}", std::process::id());
-    let mut ports = dsync_tests::process::ports::Ports::claim();
+    let mut ports = dsync_harness::process::ports::Ports::claim();
     let published = format!("127.0.0.1:{}", ports.take());
     let publish = format!("{published}:9001");
     let mut arguments = vec!["run", "--detach", "--name", &name, "--publish", &publish];

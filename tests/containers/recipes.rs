@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use dsync_tests::process::compose::Compose;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::dsctl;
-use dsync_tests::source::root;
+use dsync_harness::process::compose::Compose;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::dsctl;
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 /// An empty endpoint list, so that `dsctl` uses its defaults, which are the published ports.
@@ -15,7 +15,7 @@ const ANY: &str = "";
 /// Runs the shell block `name` from docs/operate, with the backup in `home`. Returns whether it
 /// succeeded, and its stderr.
 fn run_documented_procedure(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
-    let page = dsync_tests::source::read_procedure_pages();
+    let page = dsync_harness::source::read_procedure_pages();
     let begins = format!("<!-- test: {name} -->\n```sh\n");
     let commands = page.split_once(&begins).and_then(|(_, rest)| rest.split_once("```"));
     let (commands, _) = commands.expect("a block of commands");

@@ -2,8 +2,8 @@
 //! --long` runs it. `process/security/secrets.rs` has the same steps without containers.
 
 use dsync::secure::ClusterSecret;
-use dsync_tests::process::compose::Compose;
-use dsync_tests::process::steps::{Steps, assert_only_new_secret_works};
+use dsync_harness::process::compose::Compose;
+use dsync_harness::process::steps::{Steps, assert_only_new_secret_works};
 
 /// Follows docs/operate/secrets.md while lock and queue clients are active. The cache nodes are
 /// left out, because each restart takes time.

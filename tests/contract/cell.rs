@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
-use dsync_tests::process::binaries;
-use dsync_tests::process::namespace::{Namespace, Remote};
-use dsync_tests::source::root;
+use dsync_harness::process::binaries;
+use dsync_harness::process::namespace::{Namespace, Remote};
+use dsync_harness::source::root;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use tempfile::TempDir;

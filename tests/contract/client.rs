@@ -2,12 +2,12 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::LazyLock;
 
 use dsync_core::node::Role;
-use dsync_tests::process::binaries::run_installer;
-use dsync_tests::source::root;
+use dsync_harness::process::binaries::run_installer;
+use dsync_harness::process::python::interpreter_with;
+use dsync_harness::source::root;
 
 use crate::scenario::Scenario;
 
@@ -83,7 +83,7 @@ impl Client {
 
     /// Returns the program that runs this client's driver, and its first argument.
     pub(crate) fn driver(self) -> (OsString, PathBuf) {
-        let file = |name| root().join("tests/tests/contract/drivers").join(name);
+        let file = |name| root().join("tests/contract/drivers").join(name);
         match self {
             Self::Rust => (std::env::current_exe().unwrap().into(), "drive".into()),
             Self::Dsctl => ("bash".into(), file("dsctl.sh")),
@@ -94,12 +94,6 @@ impl Client {
             Self::Node => (NODE.clone().into(), file("node/driver.mjs")),
             Self::Redis => (PYTHON_WITH_REDIS.clone().into(), file("redis_py.py")),
         }
-    }
-
-    /// Installs or builds what the driver needs. This must run before the test enters its network
-    /// namespace.
-    pub(crate) fn install(self) {
-        drop(self.driver());
     }
 
     /// Returns whether `scenario` targets this client. Cache scenarios are for the Redis client
@@ -167,11 +161,4 @@ static GO_DRIVER: LazyLock<PathBuf> =
 
 static NODE: LazyLock<PathBuf> = LazyLock::new(|| run_installer("servers", "node20").join("node"));
 
-/// A Python interpreter with redis-py. It is installed on first use, which needs the host's
-/// network.
-static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
-    let output =
-        Command::new(root().join("tests/scripts/servers")).arg("redis-clients").output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end()).join("python")
-});
+static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| interpreter_with("redis-clients"));

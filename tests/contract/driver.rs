@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_tests::process::node::{send, shell_code};
-use dsync_tests::process::process_tree::{self, Process};
+use dsync_harness::process::node::{send, shell_code};
+use dsync_harness::process::process_tree::{self, Process};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use dsync_tests::process::namespace::Remote;
+use dsync_harness::process::namespace::Remote;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream};

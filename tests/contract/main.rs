@@ -28,10 +28,10 @@ mod table;
 mod world;
 
 use client::Client;
-use dsync_tests::process::namespace::Namespace;
+use dsync_harness::process::namespace::Namespace;
 use scenario::Scenario;
 
-const TABLE: &str = "the_table_of_promises_shows_these_scenarios";
+const TABLE: &str = "recorded::the_table_of_promises_shows_these_scenarios";
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -64,8 +64,7 @@ fn main() {
 }
 
 fn run(scenario: &Scenario) {
-    Client::selected_for(scenario).into_iter().for_each(Client::install);
-    if let Some(network) = Namespace::enter(&scenario.title()) {
+    if let Some(network) = Namespace::enter_as(&scenario.title()) {
         runtime().block_on(cell::play(scenario, &network));
     }
 }

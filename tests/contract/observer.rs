@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 
-use dsync_tests::process::web::{Answer, Web};
+use dsync_harness::process::web::{Answer, Web};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,16 +1,16 @@
-//! Checks that the table of clients and rules in tests/tests/contract/README.md matches the
+//! Checks that the table of clients and rules in tests/contract/README.md matches the
 //! scenarios.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use dsync_tests::source::root;
+use dsync_harness::source::root;
 
 use crate::client::Client;
 use crate::list::scenarios;
 use crate::scenario::Scenario;
 
-const PAGE: &str = "tests/tests/contract/README.md";
+const PAGE: &str = "tests/contract/README.md";
 const HEADING: &str = "| rule | ";
 const RULES: u8 = 16;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::namespace::Remote;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{
+use dsync_harness::process::namespace::Remote;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{
     Balancer, BalancerPlan, Cluster, LoadBalancer, Node, Plan, Redis, RedisPlan,
 };
 use rustix::process::Signal;

@@ -4,21 +4,21 @@
 //! Run it once for each release, at its commit and with nothing changed, and commit what it writes:
 //!
 //! ```text
-//! cargo run -p dsync-tests --example record_logs -- "$(git rev-parse --short HEAD)"
+//! cargo run --example record_logs -- "$(git rev-parse --short HEAD)"
 //! ```
 //!
 //! It writes `tests/data/released/NAME/{lock,queue,cache}.log.gz`, which
-//! `tests/tests/wire/basic/released.rs` replays with the code of every later commit. A log that
+//! `tests/recorded/released.rs` replays with the code of every later commit. A log that
 //! lacks a command or an outcome is refused.
 
 use std::path::Path;
 
 use dsync_core::compat::format::Format;
-use dsync_tests::released::cache::Values;
-use dsync_tests::released::lock::Locks;
-use dsync_tests::released::queue::Jobs;
-use dsync_tests::released::recording::folder;
-use dsync_tests::released::{Machine, Source, record};
+use dsync_harness::released::cache::Values;
+use dsync_harness::released::lock::Locks;
+use dsync_harness::released::queue::Jobs;
+use dsync_harness::released::recording::folder;
+use dsync_harness::released::{Machine, Source, record};
 
 /// Seed for the random commands. Any other seed would produce equally good logs.
 const SEED: u64 = 1;

@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync::cache::{Policy, Set};
-use dsync_tests::cache::CacheTestClient;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::load::cache::resp_load::{self, RespClient};
-use dsync_tests::load::cache::{Mix, Work, work};
-use dsync_tests::process::Node;
-use dsync_tests::process::cluster::client_of;
+use dsync_harness::cache::CacheTestClient;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::load::cache::resp_load::{self, RespClient};
+use dsync_harness::load::cache::{Mix, Work, work};
+use dsync_harness::process::Node;
+use dsync_harness::process::cluster::client_of;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;

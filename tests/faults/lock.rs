@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync_tests::load::{Load, Mix};
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::load::{Load, Mix};
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{Cluster, Plan};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -111,7 +111,7 @@ async fn wall_clocks_that_jump_by_an_hour_break_no_lock_invariant() {
     for at in 0..3 {
         set_clock_offset(&cluster, at, 0);
         let file = cluster.folder().join(format!("clock-{at}"));
-        cluster.node(at).environment = dsync_tests::process::clock::environment(&file);
+        cluster.node(at).environment = dsync_harness::process::clock::environment(&file);
     }
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
@@ -122,8 +122,8 @@ async fn wall_clocks_that_jump_by_an_hour_break_no_lock_invariant() {
         set_clock_offset(&cluster, at, seconds);
         sleep(Duration::from_millis(200)).await;
         let node = cluster.node(at);
-        let told = dsync_tests::process::clock::observed_unix_time(&node.environment);
-        let off = told - dsync_tests::process::clock::observed_unix_time(&[]);
+        let told = dsync_harness::process::clock::observed_unix_time(&node.environment);
+        let off = told - dsync_harness::process::clock::observed_unix_time(&[]);
         assert!((off - seconds).abs() < 60, "the clock is off by {off} s, not by {seconds} s");
         load.recorder.fired("clock jump");
         jumps.fetch_add(1, Ordering::Relaxed);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::panic::catch_unwind;
 
-use dsync_tests::fuzz::{Meter, TARGETS, corpus};
+use dsync_harness::fuzz::{Meter, TARGETS, corpus};
 
 mod seeds;
 

@@ -22,9 +22,10 @@ use dsync_core::raft::LogPosition;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use dsync_tests::fuzz::state_after;
-use dsync_tests::source::root;
-use dsync_tests::wire::{frame, request_frame};
+use dsync_harness::fuzz::state_after;
+use dsync_harness::source::root;
+use dsync_harness::wire::golden::unhex;
+use dsync_harness::wire::{frame, request_frame};
 
 /// The name of the fuzz target, the name of the seed, and its bytes.
 pub(super) type Seed = (&'static str, String, Vec<u8>);
@@ -99,7 +100,7 @@ fn messages() -> Vec<Seed> {
         ("raft_calls", "01010203".to_owned()),
         ("calls_between_nodes", "0209".to_owned()),
     ];
-    let folder = root().join("tests/tests/wire/basic/snapshots");
+    let folder = root().join("tests/recorded/snapshots");
     for file in fs::read_dir(folder).unwrap() {
         let path = file.unwrap().path();
         let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
@@ -123,11 +124,6 @@ fn messages() -> Vec<Seed> {
 
 fn decodes_as<T: DeserializeOwned>(message: &[u8]) -> bool {
     postcard::take_from_bytes::<T>(message).is_ok_and(|(_, rest)| rest.is_empty())
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let pairs = text.as_bytes().chunks(2).map(std::str::from_utf8);
-    pairs.map(|pair| u8::from_str_radix(pair.ok()?, 16).ok()).collect()
 }
 
 fn text_seeds() -> Vec<Seed> {

@@ -9,8 +9,8 @@ use dsync::Client;
 use dsync::api::{LockReply, LockRequest, RaftStatus};
 use dsync_core::lock::{Command, Event, EventKind, Outcome, Token};
 use dsync_core::node::Role;
-use dsync_tests::load::holdings::{self, acquire, call, lock_summaries, name, request};
-use dsync_tests::process::local::{Local, wait_until};
+use dsync_harness::load::holdings::{self, acquire, call, lock_summaries, name, request};
+use dsync_harness::process::local::{Local, wait_until};
 
 /// Number of log entries between two snapshots.
 const EVERY: u64 = 40;

@@ -12,8 +12,8 @@ use dsync_core::problem::{ProbeReport, ProbeRequest};
 use dsync_core::protocol::name::Name;
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::variants;
-use dsync_tests::wire::golden::{golden, hex};
+use dsync_harness::variants;
+use dsync_harness::wire::golden::{golden, hex};
 use serde::Serialize;
 
 use super::golden_logs;
@@ -80,7 +80,7 @@ fn lock_view() -> LockView {
 }
 
 /// Returns a sample of each variant, with every field set.
-pub(crate) fn all_lock_requests() -> Vec<LockRequest> {
+fn all_lock_requests() -> Vec<LockRequest> {
     let request = Request { key: key(), first_outstanding: 4, command: Command::CloseSession };
     vec![
         LockRequest::Do(request),
@@ -114,7 +114,7 @@ fn lock_requests() {
 }
 
 /// Returns a sample of each variant, with every field set.
-pub(crate) fn all_commands() -> Vec<Command> {
+fn all_commands() -> Vec<Command> {
     let lock = name("l");
     let token = Token(7);
     let wait_ms = 1_000;
@@ -209,7 +209,7 @@ fn commands_with_notes() -> [Command; 2] {
 
 #[test]
 fn commands() {
-    insta::assert_snapshot!(dsync_tests::wire::golden::golden_with_gaps(
+    insta::assert_snapshot!(dsync_harness::wire::golden::golden_with_gaps(
         &all_commands(),
         &[2, 10, 11, 15, 16],
         variants!(Command: OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease

@@ -19,8 +19,8 @@ use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
 use dsync_core::resp::pubsub::{Inquiry, Kind};
 use dsync_core::{Code, Fault};
-use dsync_tests::variants;
-use dsync_tests::wire::golden::{golden, hex};
+use dsync_harness::variants;
+use dsync_harness::wire::golden::{golden, hex};
 
 use self::reports::{report, sample_inspection, sample_line_view, stats};
 
@@ -198,7 +198,7 @@ fn actions_and_outcomes() {
 }
 
 /// Returns a sample of each variant, with every field set.
-pub(crate) fn all_requests() -> Vec<CacheRequest> {
+fn all_requests() -> Vec<CacheRequest> {
     let first =
         [CacheRequest::Invalidate { of: prefix() }, CacheRequest::Stats, CacheRequest::View];
     let keys = key_requests().into_iter().map(CacheRequest::Key);

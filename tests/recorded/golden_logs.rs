@@ -8,8 +8,8 @@ use dsync_core::problem::{
     Problem, RedisClass, RedisObservation,
 };
 use dsync_core::raft::change::{MemberList, MemberState, MemberView};
-use dsync_tests::variants;
-use dsync_tests::wire::golden::golden;
+use dsync_harness::variants;
+use dsync_harness::wire::golden::golden;
 
 /// Returns a log request with every field set.
 pub(super) fn request() -> AdminRequest {

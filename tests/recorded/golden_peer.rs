@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dsync::peer::*;
 use dsync_core::raft::replicas::StateHash;
-use dsync_tests::variants;
-use dsync_tests::wire::golden::golden;
+use dsync_harness::variants;
+use dsync_harness::wire::golden::golden;
 
 pub(super) fn vote() -> Vote {
     Vote { term: 300, node: Some(2), committed: true }

@@ -7,8 +7,8 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::*;
 use dsync_core::raft::LogPosition;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
-use dsync_tests::variants;
-use dsync_tests::wire::golden::{golden, hex};
+use dsync_harness::variants;
+use dsync_harness::wire::golden::{golden, hex};
 
 use super::queue_samples;
 

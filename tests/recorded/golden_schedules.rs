@@ -5,9 +5,9 @@ use dsync_core::schedule::{
     Missed, NewSchedule, Record, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest,
     ScheduleStatus, ScheduleView, Timing,
 };
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::variants;
-use dsync_tests::wire::golden::golden;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::variants;
+use dsync_harness::wire::golden::golden;
 
 fn name() -> JobId {
     JobId::parse("s").unwrap()

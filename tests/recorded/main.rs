@@ -1,12 +1,14 @@
 //! Recorded encodings and logs, which must not change.
 
-pub(crate) mod golden;
-pub(crate) mod golden_cache;
+mod golden;
+mod golden_cache;
 mod golden_logs;
 mod golden_peer;
-pub(crate) mod golden_queue;
+mod golden_queue;
 mod golden_schedules;
+mod old_jobs;
 mod queue_samples;
+mod recorder;
 mod records;
 mod released;
 mod rights;

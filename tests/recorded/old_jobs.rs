@@ -7,9 +7,9 @@ use dsync_core::queue::{
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::schedule::{Missed, Record};
-use dsync_tests::jobs::test_client;
+use dsync_harness::jobs::test_client;
 
-use super::basic::golden_queue::{all_commands, id, job, name};
+use super::golden_queue::{all_commands, id, job, name};
 
 /// [`all_commands`], as release 25d4ce4 encoded them.
 const LOGGED: [&str; 31] = [

@@ -2,8 +2,8 @@
 
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::compat::format::Format;
-use dsync_tests::released::cache::Values;
-use dsync_tests::released::{record, replay};
+use dsync_harness::released::cache::Values;
+use dsync_harness::released::{record, replay};
 
 #[test]
 fn a_log_of_the_latest_format_covers_everything_and_replays() {

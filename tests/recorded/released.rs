@@ -7,8 +7,8 @@ use dsync_core::lock::{Applied, Batch, LockMachine, Settings};
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::QueueMachine;
 use dsync_core::raft::LogPosition;
-use dsync_tests::released::recording::Input;
-use dsync_tests::released::{Machine, Recording, folders_with_logs, releases, replay};
+use dsync_harness::released::recording::Input;
+use dsync_harness::released::{Machine, Recording, folders_with_logs, releases, replay};
 
 /// Replays every recorded log of this machine, both straight through and with restores from
 /// snapshots along the way.

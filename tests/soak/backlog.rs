@@ -7,8 +7,8 @@ use dsync::Client;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, NewJob, Outcome, Pushed};
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::jobs::{command, stats};
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::jobs::{command, stats};
 use tokio::time::{Instant, sleep};
 
 /// The memory budget. On a node with all roles, it leaves 10 MiB for jobs.

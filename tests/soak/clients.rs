@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_tests::cache::CacheTestClient;
-use dsync_tests::history::Us;
-use dsync_tests::load;
-use dsync_tests::load::cache::resp_load::{self, RespClient};
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::dsctl::{Run, run_command};
-use dsync_tests::process::{Node, binaries, python};
-use dsync_tests::source::root;
+use dsync_harness::cache::CacheTestClient;
+use dsync_harness::history::Us;
+use dsync_harness::load;
+use dsync_harness::load::cache::resp_load::{self, RespClient};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::dsctl::{Run, run_command};
+use dsync_harness::process::{Node, binaries, python};
+use dsync_harness::source::root;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::source::{Source, sources};
+use dsync_harness::source::{Source, sources};
 
 const CLIENT: &str = "shared/rpc/src/";
 const CORE: &str = "shared/core/src/";
 /// The file that lists the core items which the client library re-exports.
 const FROM_CORE: &str = "shared/core/src/public_api.rs";
-const PROGRAM: &str = "tests/tests/public_api/";
+const PROGRAM: &str = "tests/architecture/public_api/";
 
 #[test]
 fn every_public_name_is_used_by_the_api_program() {

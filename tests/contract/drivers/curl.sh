@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The driver of curl: the recipes of docs/clients/curl.md, as they stand there.
 # shellcheck disable=SC2154,SC2016
-source <(awk '/^```/{ code = /^```bash/; next } code' "${BASH_SOURCE%/*}/../../../../docs/clients/curl.md")
+source <(awk '/^```/{ code = /^```bash/; next } code' "${BASH_SOURCE%/*}/../../../docs/clients/curl.md")
 IFS=, read -ra nodes <<<"$NODES"
 owner=$OWNER DS_TIMEOUT=${TIMEOUT-}
 command=(bash "${BASH_SOURCE%/*}/command.sh")

@@ -7,11 +7,11 @@ use dsync::api::{CacheRequest, Explain, KeyRequest, NodeRequest, QueueRequest, R
 use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::queue::Command;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::web::{ask, ask_with};
-use dsync_tests::wire::{Raw, name, request_frame};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::web::{ask, ask_with};
+use dsync_harness::wire::{Raw, name, request_frame};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -61,7 +61,7 @@ async fn flood(nodes: &Nodes, role: Role, what: &str, bytes: Vec<u8>) {
     let peaks: Vec<_> = nodes.all().map(|node| Usage::of(node.pid().unwrap()).peak_kib).collect();
     eprintln!("{what} at the {role} node: /livez within {slowest:.1?}, peaks of {peaks:?} KiB");
     assert!(peaks.iter().all(|peak| *peak < MEMORY_KIB), "{what}: {peaks:?}");
-    nodes.all().for_each(dsync_tests::process::Node::assert_no_panic);
+    nodes.all().for_each(dsync_harness::process::Node::assert_no_panic);
 }
 
 fn http_request(line: &str, headers: &str, body: &serde_json::Value) -> Vec<u8> {

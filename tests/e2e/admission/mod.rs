@@ -7,10 +7,10 @@ mod table;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::web::{Answer, Web};
-use dsync_tests::process::{Access, Cluster, Node, Plan, dsctl};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::web::{Answer, Web};
+use dsync_harness::process::{Access, Cluster, Node, Plan, dsctl};
 use tempfile::TempDir;
 
 /// A node of each role.

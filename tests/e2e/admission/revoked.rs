@@ -2,8 +2,8 @@
 
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::resp::frame;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::resp::frame;
 use rustix::process::Signal;
 
 use super::{Nodes, dsctl, send, token_with_right};

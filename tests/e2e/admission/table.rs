@@ -14,10 +14,10 @@ use dsync::secure::Token;
 use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::web::{Web, ask_with};
-use dsync_tests::process::{Access, dsctl};
-use dsync_tests::source::root;
-use dsync_tests::wire::test_client_hello;
+use dsync_harness::process::web::{Web, ask_with};
+use dsync_harness::process::{Access, dsctl};
+use dsync_harness::source::root;
+use dsync_harness::wire::test_client_hello;
 use tempfile::TempDir;
 
 use super::{Nodes, secret, send_on, token_with_right};
@@ -219,7 +219,7 @@ async fn check_native_protocol_access(nodes: &Nodes, refused: [&str; 2]) {
         open(&token_with_right(Right::Writer)).await.unwrap(),
     ];
     // The fuzzer's corpus has one request of each kind.
-    let files = std::fs::read_dir(dsync_tests::fuzz::corpus().join("requests")).unwrap();
+    let files = std::fs::read_dir(dsync_harness::fuzz::corpus().join("requests")).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let files =
         files.filter(|path| path.file_name().unwrap().to_string_lossy().contains("requests"));

@@ -3,9 +3,9 @@
 use dsync::CallOptions;
 use dsync::api::{CacheReply, CacheRequest, KeyRequest};
 use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{key, set_if};
-use dsync_tests::process::cluster::client_of;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::cache::test_client::{key, set_if};
+use dsync_harness::process::cluster::client_of;
 use futures::future::join_all;
 
 /// Sends concurrent increments through all three nodes, and then through one node.

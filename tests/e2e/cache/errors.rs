@@ -7,9 +7,9 @@ use dsync_core::cache::op::{
 };
 use dsync_core::protocol::name::{NAME_MAX, Name};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::cache::CacheTestClient;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{key, set};
+use dsync_harness::cache::CacheTestClient;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::cache::test_client::{key, set};
 
 fn set_action_of_size(bytes: usize, tags: usize, ttl_ms: Option<u64>) -> Action {
     let tags = (0..tags).map(|n| key(&format!("tag-{n}"))).collect();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use dsync::cache::{CacheClient, CacheError, Loaded, Policy, Selector, Set};
 use dsync::lock::Token;
 use dsync_core::cache::op::Action;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::node::http_get;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::node::http_get;
 use futures::future::join_all;
 
 const LIMIT: u64 = 1 << 20;

@@ -1,9 +1,9 @@
 //! Tests that expired keys leave the store, and stay expired under a new leader.
 
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::set_with_ttl;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::cache::test_client::set_with_ttl;
+use dsync_harness::process::{Cluster, Plan};
 use futures::future::join_all;
 use tokio::time::Instant;
 

@@ -6,13 +6,13 @@ mod pausing_proxy;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::cluster::Plan;
-use dsync_tests::process::redis_sets::Watched;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Cluster, Redis, RedisPlan};
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::process::cluster::Plan;
+use dsync_harness::process::redis_sets::Watched;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Cluster, Redis, RedisPlan};
+use dsync_harness::released::data::Opened;
+use dsync_harness::released::releases;
+use dsync_harness::timeouts::assert_within;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Cluster, machines};
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::{Cluster, machines};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::cache::{CacheClient, CacheError, Load, LoadError, Loaded, Selector, Set, Source};
 use dsync::lock::Token;
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::sleep;

@@ -1,8 +1,6 @@
-//! Tests of the cache: its nodes, their behavior under faults, and the import from Redis.
-#![recursion_limit = "256"]
+//! The cache: its nodes, eviction and expiry, and the import from Redis.
 
 mod batches;
-mod chaos;
 mod errors;
 mod eviction;
 mod expiry;
@@ -10,5 +8,4 @@ mod import;
 mod large_collections;
 mod loads;
 mod nodes;
-mod recorder;
 mod restarts;

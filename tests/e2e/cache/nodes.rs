@@ -8,9 +8,9 @@ use dsync_core::Code;
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, normalize_tags};
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{key, set_if, text};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::cache::test_client::{key, set_if, text};
+use dsync_harness::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync::cache::CacheClient;
 use dsync_core::cache::op::VALUE_MAX;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::cluster::client_of;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::cluster::client_of;
 use futures::future::join_all;
 use rustix::process::Signal;
 

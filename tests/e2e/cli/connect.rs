@@ -6,7 +6,7 @@ use dsync::lock::{Acquire, LockError, Session, SessionOptions};
 use dsync::secure::ClusterSecret;
 use dsync::{Client, Code};
 use dsync_core::access::Right;
-use dsync_tests::process::{Access, Cluster, Plan};
+use dsync_harness::process::{Access, Cluster, Plan};
 
 async fn lock_and_unlock(client: &Client) -> Result<(), LockError> {
     let session = Session::open(client, SessionOptions::new("test")).await?;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dsync_tests::process::node::{send, shell_code};
-use dsync_tests::process::shape::{self, Is};
-use dsync_tests::process::{Cluster, Run, dsctl};
+use dsync_harness::process::node::{send, shell_code};
+use dsync_harness::process::shape::{self, Is};
+use dsync_harness::process::{Cluster, Run, dsctl};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::task::spawn_blocking;

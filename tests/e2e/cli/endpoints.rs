@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Cluster, Plan, dsctl, shape};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{Cluster, Plan, dsctl, shape};
+use dsync_harness::timeouts::assert_within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

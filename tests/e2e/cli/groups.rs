@@ -6,10 +6,10 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::AdminRequest;
 use dsync_core::node::Role;
-use dsync_tests::jobs::wait_for_ring;
-use dsync_tests::process::redis::{Redis, RedisPlan};
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Cluster, Plan, Run, dsctl};
+use dsync_harness::jobs::wait_for_ring;
+use dsync_harness::process::redis::{Redis, RedisPlan};
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 
 async fn start_queue_cluster(size: usize) -> Cluster {

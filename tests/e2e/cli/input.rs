@@ -7,9 +7,9 @@ use dsync::{CallOptions, Client};
 use dsync_core::lock::{
     Acquire, Command, LockSpec, Mode, Outcome, Request, RequestKey, Requester, SessionId, Token,
 };
-use dsync_tests::load::holdings::{self, name};
-use dsync_tests::process::panics::panics;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::load::holdings::{self, name};
+use dsync_harness::process::panics::panics;
+use dsync_harness::process::{Cluster, Plan};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -45,14 +45,14 @@ async fn a_node_survives_truncated_and_corrupted_requests() {
     // A proxy between the client and the node corrupts about every third chunk.
     let plan = Plan { size: 1, proxied: true, seed: 11, ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
-    let rule = dsync_tests::process::proxy::Rule {
+    let rule = dsync_harness::process::proxy::Rule {
         corrupt: 0.3,
         reset: 0.1,
-        ..dsync_tests::process::proxy::Rule::default()
+        ..dsync_harness::process::proxy::Rule::default()
     };
     cluster.faults.set_both("client", "node-lock-1", rule);
     let through = cluster.nodes[0].advertise.clone();
-    let client = dsync_tests::process::cluster::client_of(vec![through], "altered");
+    let client = dsync_harness::process::cluster::client_of(vec![through], "altered");
     for i in 0..100 {
         let options = CallOptions { timeout: Duration::from_millis(300), ..CallOptions::default() };
         // Most calls fail. Their errors are ignored, because this test only checks the node.
@@ -201,11 +201,7 @@ fn the_test_harness_detects_a_panic_in_the_log_of_dsd() {
     }
     // The panic hook is global to a process, so this test runs itself in a child process.
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "cli::input::the_test_harness_detects_a_panic_in_the_log_of_dsd",
-            "--nocapture",
-        ])
+        .args(["--exact", &dsync_harness::process::test_name(), "--nocapture"])
         .env(PANIC_VARIABLE, "1")
         .output();
     let said = String::from_utf8_lossy(&output.unwrap().stderr).into_owned();

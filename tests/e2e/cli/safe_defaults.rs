@@ -1,8 +1,8 @@
 //! Without a flag, `dsctl` reads no file that an argument's text names, destroys no file or
 //! credential, and puts no application data into a debug bundle.
 
-use dsync_tests::process::{Cluster, machines};
-use dsync_tests::source::root;
+use dsync_harness::process::{Cluster, machines};
+use dsync_harness::source::root;
 
 use super::shell_doubts::Shell;
 use crate::security::cluster_tokens::enable_cluster_secret;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use dsync_harness::process::{Dev, Run, binaries, dsctl};
 use dsync_ops::policy::Unknown;
-use dsync_tests::process::{Dev, Run, binaries, dsctl};
 use tempfile::TempDir;
 
 /// Runs bash scripts in a temporary folder, against a `dsd dev` cluster.

@@ -5,8 +5,8 @@ use std::fs;
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl, process_tree};
+use dsync_harness::process::node::send;
+use dsync_harness::process::{Background, Cluster, Plan, Run, binaries, dsctl, process_tree};
 use rustix::process::Signal;
 
 /// Runs a bash script with `dsctl` on the PATH.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dsync_tests::source::root;
+use dsync_harness::source::root;
 
 use super::shell_doubts::Shell;
 

@@ -9,9 +9,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
-use dsync_tests::process::node::shell_code;
-use dsync_tests::process::process_tree::{self, Process};
-use dsync_tests::process::{Cluster, binaries, dsctl};
+use dsync_harness::process::node::shell_code;
+use dsync_harness::process::process_tree::{self, Process};
+use dsync_harness::process::{Cluster, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
@@ -232,13 +232,13 @@ async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
             };
             cluster.wait_until("it to wait", async || waiting(1).await).await;
             let pid = waiter.id();
-            dsync_tests::process::node::send(pid, signal);
+            dsync_harness::process::node::send(pid, signal);
             if signal == Signal::STOP {
                 cluster.wait_until("its lease to end", async || waiting(0).await).await;
             }
             cluster.dsctl(&["lock", "release", "x", "--token", &token]).await.expect(0);
             if signal == Signal::STOP {
-                dsync_tests::process::node::send(pid, Signal::CONT);
+                dsync_harness::process::node::send(pid, Signal::CONT);
             }
             assert_eq!(waiter.code().await, code, "{arguments:?}");
             // The waiter asked for a one-hour lease, but a killed waiter only has the short lease

@@ -1,6 +1,6 @@
 //! `dsctl` and the doctor explain what happened, and name the affected lock, queue or node.
 
-use dsync_tests::process::machines;
+use dsync_harness::process::machines;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::process::Command;
 
-use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, process_tree};
+use dsync_harness::process::node::send;
+use dsync_harness::process::{Background, Cluster, Run, binaries, dsctl, process_tree};
 use rustix::process::Signal;
 
 /// Runs a bash script with `dsctl` on the PATH.

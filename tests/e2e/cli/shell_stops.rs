@@ -4,8 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Background, Cluster};
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::{Background, Cluster};
 
 use super::shell_doubts::Shell;
 

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::shell_code;
-use dsync_tests::process::process_tree;
-use dsync_tests::process::{Cluster, Plan, binaries};
+use dsync_harness::process::node::shell_code;
+use dsync_harness::process::process_tree;
+use dsync_harness::process::{Cluster, Plan, binaries};
 use rustix::process::Signal;
 
 const CTRL_C: &str = "\x03";

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use dsync_tests::process::{binaries, dsctl};
+use dsync_harness::process::{binaries, dsctl};
 use tempfile::TempDir;
 
 /// Partly typed command lines, each with the expected completion of its last word. Options of

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use dsync_tests::process::{Cluster, Dev, dsctl, shape};
+use dsync_harness::process::{Cluster, Dev, dsctl, shape};
 
 /// If stdout is redirected to a file, the file's earlier content must be kept.
 #[tokio::test]

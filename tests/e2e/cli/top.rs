@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::send;
-use dsync_tests::process::shape::{self, Is};
-use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
+use dsync_harness::process::node::send;
+use dsync_harness::process::shape::{self, Is};
+use dsync_harness::process::{Cluster, Plan, binaries, dsctl};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 

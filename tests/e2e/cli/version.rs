@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{Destination, Entry, LogId, Payload, RaftCall, RaftReply, Vote};
 use dsync::preamble::{ClientHello, Plane};
-use dsync_tests::process::{Cluster, binaries, dsctl, net};
+use dsync_harness::process::{Cluster, binaries, dsctl, net};
 
 async fn version_of(program: &Path) -> String {
     let mut command = Command::new(program);
@@ -19,20 +19,9 @@ async fn version_of(program: &Path) -> String {
 }
 
 #[tokio::test]
-async fn dsd_and_dsctl_report_their_git_commit() {
+async fn nodes_report_the_same_version_as_dsctl() {
     let version = version_of(&binaries::dsd()).await;
     assert_eq!(version_of(&binaries::dsctl()).await, version);
-    let (number, commit) = version.split_once('+').unwrap_or((&version, ""));
-    assert_eq!(number, env!("CARGO_PKG_VERSION"));
-    let is_commit = |name: &str| {
-        let mut git = Command::new("git");
-        git.args(["cat-file", "commit", name]).current_dir(dsync_tests::source::root());
-        git.output().is_ok_and(|git| git.status.success())
-    };
-    // Not compared with HEAD, which may have moved since the build.
-    if is_commit("HEAD") && option_env!("DSYNC_COMMIT").is_none() {
-        assert!(is_commit(commit), "{version}");
-    }
     let cluster = Cluster::start(3).await;
     for verb in ["status", "upgrade"] {
         let of_all = async || {

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
-use dsync_tests::source::{pages, read_procedure_pages, root};
+use dsync_harness::process::{Cluster, Plan, binaries, dsctl};
+use dsync_harness::source::{pages, read_procedure_pages, root};
 
 use super::readme::{command_name, inline_code_spans};
 

@@ -9,11 +9,11 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command, Stdio};
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::namespace::{NameServer, Namespace};
-use dsync_tests::process::{binaries, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::namespace::{NameServer, Namespace};
+use dsync_harness::process::{binaries, dsctl};
+use dsync_harness::source::root;
 use serde::Deserialize as _;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -230,8 +230,7 @@ impl Kubernetes {
 
 #[tokio::test]
 async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
-    let test = "docs::kubernetes::pods_find_each_other_get_new_addresses_and_are_scaled";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     network.own("10.97.0.0/24");
     let mut cluster = Kubernetes::new(network.start_name_server(1));
     cluster.apply().await;

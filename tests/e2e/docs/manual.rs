@@ -10,10 +10,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::{Node, send};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
-use dsync_tests::source::{read_procedure_pages, root};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::{Node, send};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
+use dsync_harness::source::{read_procedure_pages, root};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -31,7 +31,7 @@ pub(crate) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
-/// Procedures run by `tests/tests/docker_recipes.rs`.
+/// Procedures run by `tests/containers/recipes.rs`.
 const IN_COMPOSE: [&str; 2] = ["Redis is backed up in Compose", "Redis is restored in Compose"];
 /// Procedures run by `tests/suites/rigs` and `tests/suites/upgrade/upgraded-in-compose`.
 const UPGRADES: [&str; 8] = [

@@ -4,8 +4,8 @@
 use std::fs;
 
 use dsync_core::node::Role;
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::node::Node;
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::node::Node;
 use tempfile::TempDir;
 
 use super::documents::split_blocks_and_prose;
@@ -15,8 +15,7 @@ use super::manual::{
 
 #[tokio::test]
 async fn nine_nodes_start_from_the_documented_env_file() {
-    let name = "docs::manual_start::nine_nodes_start_from_the_documented_env_file";
-    let Some(_network) = Namespace::enter(name) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let folder = TempDir::new().unwrap();
     let (blocks, _) = split_blocks_and_prose(&procedure_pages());
     let here = folder.path();

@@ -7,6 +7,6 @@ pub(crate) mod manual;
 mod manual_start;
 mod openapi_values;
 mod readme;
-mod reference;
+mod recorded;
 mod shell_recipes;
 mod transcript;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::process::Dev;
-use dsync_tests::process::web::ask;
-use dsync_tests::source::sources;
+use dsync_harness::process::Dev;
+use dsync_harness::process::web::ask;
+use dsync_harness::source::sources;
 use serde_json::Value;
 
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use dsync_core::config::Key;
-use dsync_tests::source::{pages, root};
+use dsync_harness::source::{pages, root};
 
 use super::transcript::{Terminal, read};
 

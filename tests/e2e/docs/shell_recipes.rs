@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::send;
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::node::send;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{Background, Cluster, Plan, Run, binaries, dsctl};
+use dsync_harness::source::root;
 use rustix::process::Signal;
 
 use super::documents::split_blocks_and_prose;

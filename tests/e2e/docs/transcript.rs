@@ -7,9 +7,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use dsync_tests::process::binaries;
-use dsync_tests::process::ports::Ports;
-use dsync_tests::source::root;
+use dsync_harness::process::binaries;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 pub(super) fn read(page: &str) -> String {

@@ -1,9 +1,9 @@
 //! Tests that repeatedly rejected client requests become a finding, in every protocol.
 
 use dsync_core::node::Role;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::{Cluster, Plan};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use dsync_tests::process::compose::IMAGE;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::dsctl;
-use dsync_tests::source::root;
+use dsync_harness::process::compose::IMAGE;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::dsctl;
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 /// A minimal valid compose file with three lock nodes.

@@ -4,9 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::dsctl;
-use dsync_tests::source::root;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::dsctl;
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 /// Creates a build context with the real Docker files, and empty placeholders for the crates and

@@ -1,6 +1,6 @@
 //! Tests the doctor and related commands in the short forms that people type.
 
-use dsync_tests::process::Cluster;
+use dsync_harness::process::Cluster;
 
 mod basic {
     use super::*;

@@ -5,11 +5,11 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::proxy::{Proxy, Rule};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::proxy::{Proxy, Rule};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -396,7 +396,7 @@ async fn monitoring_formats_work_and_every_finding_is_documented() {
     assert!(refused.expect(64).stderr.contains("only `dsctl doctor` supports"), "{refused}");
     let list = dsctl::run("", &["doctor", "list", "-o", "json"]).await.ok();
     let items = list["items"].as_array().expect("a list").clone();
-    let guide = dsync_tests::source::root().join("docs/reference/findings.md");
+    let guide = dsync_harness::source::root().join("docs/reference/findings.md");
     let guide = std::fs::read_to_string(guide).expect("the guide is there");
     for item in items {
         let text = |field: &str| item[field].as_str().expect("a text").to_owned();

@@ -1,8 +1,8 @@
 //! Tests `dsctl doctor` on clusters in which one machine has a slow disk or a wrong clock.
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::slow_disk::SlowDisk;
-use dsync_tests::process::{Cluster, Node, Plan, clock};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::slow_disk::SlowDisk;
+use dsync_harness::process::{Cluster, Node, Plan, clock};
 
 /// Starts a cluster after applying `fault` to its second node.
 async fn start_with_fault(fault: impl FnOnce(&mut Node)) -> Cluster {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries, dsctl};
+use dsync_harness::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
 
 /// A node process that was started in a given working directory. Dropping this kills it.

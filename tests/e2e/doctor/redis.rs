@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::queue::Command;
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::redis_sets::{Sentinel, Shards, replica_of};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::redis_sets::{Sentinel, Shards, replica_of};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
 

@@ -3,15 +3,15 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::{Node, Redis, binaries, dsctl, machines};
-use dsync_tests::source::root;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::{Node, Redis, binaries, dsctl, machines};
+use dsync_harness::source::root;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use crate::redis::{durable_redis_plan, start_healthy};
+use crate::doctor::redis::{durable_redis_plan, start_healthy};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -57,9 +57,7 @@ async fn the_new_master_of_a_demoted_redis_is_named() {
 
 #[tokio::test]
 async fn one_command_starts_the_missing_nodes_of_the_guide() {
-    let Some(_namespace) =
-        Namespace::enter("restoring::one_command_starts_the_missing_nodes_of_the_guide")
-    else {
+    let Some(_namespace) = Namespace::enter() else {
         return;
     };
     let folder = tempfile::tempdir().unwrap();

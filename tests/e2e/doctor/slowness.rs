@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Redis, RedisPlan, machines};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Redis, RedisPlan, machines};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::redis::{durable_redis_plan, start_healthy};
+use crate::doctor::redis::{durable_redis_plan, start_healthy};
 
 const PATIENCE: Duration = Duration::from_secs(80);
 
@@ -53,7 +53,7 @@ async fn a_node_that_keeps_pausing_is_named() {
 
 #[tokio::test]
 async fn a_lossy_link_is_named() {
-    let Some(namespace) = Namespace::enter("slowness::a_lossy_link_is_named") else { return };
+    let Some(namespace) = Namespace::enter() else { return };
     let cluster = machines::start(3, "").await;
     let lossy = &cluster.nodes[2].listen;
     namespace.filter(lossy, "-m statistic --mode random --probability 0.25 -j DROP");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Redis, machines, web};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Redis, machines, web};
 use serde_json::Value;
 
-use crate::redis::{durable_redis_plan, start_healthy};
+use crate::doctor::redis::{durable_redis_plan, start_healthy};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

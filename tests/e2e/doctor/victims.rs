@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Cluster, Redis, machines, web};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Cluster, Redis, machines, web};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::redis::{durable_redis_plan, start_healthy};
-use crate::work::run_suggested_fix;
+use crate::doctor::redis::{durable_redis_plan, start_healthy};
+use crate::doctor::work::run_suggested_fix;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

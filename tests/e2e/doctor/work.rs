@@ -4,10 +4,10 @@
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::jobs::wait_for_ring;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Background, Cluster, Plan, Redis, RedisPlan, clock, dsctl};
+use dsync_harness::jobs::wait_for_ring;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::{Background, Cluster, Plan, Redis, RedisPlan, clock, dsctl};
 use serde_json::Value;
 
 struct Queues {

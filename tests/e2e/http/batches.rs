@@ -2,7 +2,7 @@
 //! `failed` counts the failures.
 
 use dsync_core::node::Role;
-use dsync_tests::process::web::{Answer, ask};
+use dsync_harness::process::web::{Answer, ask};
 use serde_json::{Value, json};
 
 use super::stores::{Nodes, Store};

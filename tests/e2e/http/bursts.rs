@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use dsync_core::access::Right;
-use dsync_tests::process::load_balancer::Balancer;
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::web::Web;
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::raise_open_file_limit;
+use dsync_harness::process::load_balancer::Balancer;
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::web::Web;
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::wire::raise_open_file_limit;
 use futures::future::join_all;
 
 use super::closed::{closed_plan, secret};
@@ -45,8 +45,7 @@ async fn acquire_in_burst(names: &str, size: usize, connect: impl AsyncFn() -> W
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_cluster_serves_a_burst() {
-    let test = "http::bursts::an_open_cluster_serves_a_burst";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     use_non_loopback_source(&network);
     let cluster =
         Cluster::start_plan(Plan { lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() })
@@ -57,8 +56,7 @@ async fn an_open_cluster_serves_a_burst() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_cluster_serves_a_burst_also_through_nginx() {
-    let test = "http::bursts::a_closed_cluster_serves_a_burst_also_through_nginx";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     use_non_loopback_source(&network);
     let cluster = Cluster::start_plan(closed_plan(LONG_HANDSHAKE_TIMEOUT)).await;
     acquire_in_burst("direct", BURST, async || Web::open_tls(&cluster.nodes[0].listen).await).await;
@@ -68,8 +66,7 @@ async fn a_closed_cluster_serves_a_burst_also_through_nginx() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connections_are_closed_and_do_not_block_other_clients() {
-    let test = "http::bursts::silent_connections_are_closed_and_do_not_block_other_clients";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     use_non_loopback_source(&network);
     let cluster = Cluster::start(1).await;
     let address = &cluster.nodes[0].listen;

@@ -1,7 +1,7 @@
 //! The cache over HTTP.
 
-use dsync_tests::process::Dev;
-use dsync_tests::process::web::{Answer, ask, ask_with};
+use dsync_harness::process::Dev;
+use dsync_harness::process::web::{Answer, ask, ask_with};
 use serde_json::json;
 
 const KEY: &str = "/v1/cache/key/user/42";

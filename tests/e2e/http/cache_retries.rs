@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::cache::{CacheClient, Set};
 use dsync_core::node::Role;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Node, Plan};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Node, Plan};
 use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::Value;

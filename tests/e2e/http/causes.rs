@@ -1,9 +1,9 @@
 //! The `cause` field of an error must reach the caller from the node where the error occurred.
 
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Cluster, Plan};
 use serde_json::{Value, json};
 
 use super::stores::{Nodes, Store};

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Access, Cluster, Plan, dsctl, machines};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Access, Cluster, Plan, dsctl, machines};
 use serde_json::json;
 use tempfile::TempDir;
 

@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::node::send;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::source::root;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::node::send;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::source::root;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use dsync_tests::process::Dev;
-use dsync_tests::process::web::ask;
-use dsync_tests::source::root;
+use dsync_harness::process::Dev;
+use dsync_harness::process::web::ask;
+use dsync_harness::source::root;
 
 /// Runs a program from the generator's Python environment in `folder`, and returns its output.
 pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String {

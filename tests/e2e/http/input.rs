@@ -2,9 +2,9 @@
 //! then serve the next valid request.
 
 use dsync_core::node::Role;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Dev, Plan};
-use dsync_tests::source::root;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Dev, Plan};
+use dsync_harness::source::root;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

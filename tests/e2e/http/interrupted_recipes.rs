@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use dsync_tests::process::Cluster;
-use dsync_tests::source::root;
+use dsync_harness::process::Cluster;
+use dsync_harness::source::root;
 
 /// Interrupts the script and `jq` once, when the filter contains `$victim`.
 const SCRIPT: &str = r#"

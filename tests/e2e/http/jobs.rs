@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsync_core::node::Role;
-use dsync_tests::process::Run;
-use dsync_tests::process::web::ask;
+use dsync_harness::process::Run;
+use dsync_harness::process::web::ask;
 use serde_json::{Value, json};
 
 use super::stores::{Nodes, Store};

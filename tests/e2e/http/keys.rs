@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::web::{Answer, Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Dev};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::web::{Answer, Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Dev};
 use serde_json::json;
 
 use super::stores::{Nodes, Store};

@@ -9,13 +9,13 @@ use dsync_core::Effect;
 use dsync_core::node::Role;
 use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::queue::{Command, JobChange, JobId, State};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::proxy::{Faults, Proxy, Rule};
-use dsync_tests::process::web::{Answer, Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan};
-use dsync_tests::wire::{net, test_client_hello};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::proxy::{Faults, Proxy, Rule};
+use dsync_harness::process::web::{Answer, Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Node, Plan, Redis, RedisPlan};
+use dsync_harness::wire::{net, test_client_hello};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
@@ -129,7 +129,7 @@ async fn requests_that_waited_in_a_frozen_node_have_no_second_effect_on_redis() 
 #[tokio::test]
 async fn a_change_that_expires_on_its_way_to_redis_is_not_executed() {
     let redis = Redis::start(RedisPlan::default()).await;
-    let mut ports = dsync_tests::process::ports::Ports::claim();
+    let mut ports = dsync_harness::process::ports::Ports::claim();
     let (port, faults) = (ports.take(), Faults::new(0));
     let [listen, target] = [port, redis.port()].map(|port| format!("127.0.0.1:{port}"));
     let _proxy = Proxy::start("redis", &listen, &target, faults.clone()).await.unwrap();

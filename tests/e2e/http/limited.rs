@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Answer, Web};
-use dsync_tests::process::{Background, Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Answer, Web};
+use dsync_harness::process::{Background, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

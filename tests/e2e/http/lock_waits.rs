@@ -1,8 +1,8 @@
 //! Waiting for locks over HTTP: short leases, retries, and owners that span several requests.
 
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Answer, Web, ask, ask_with};
-use dsync_tests::process::{Background, Cluster, Dev, Leader};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Answer, Web, ask, ask_with};
+use dsync_harness::process::{Background, Cluster, Dev, Leader};
 use serde_json::{Value, json};
 
 use super::locks::{acquire_token, waiters};

@@ -3,9 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Dev, Leader, dsctl};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Dev, Leader, dsctl};
 use serde_json::{Value, json};
 
 /// This is the first command that a new user tries, so it must work at a node of any role.

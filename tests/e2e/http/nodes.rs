@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Cluster, Dev};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Cluster, Dev};
 use serde_json::json;
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 
 use std::process::Command;
 
-use dsync_tests::process::binaries;
-use dsync_tests::source::root;
+use dsync_harness::process::binaries;
+use dsync_harness::source::root;
 
 fn run_browser_tests(class: &str) {
     let mut command = Command::new("python3");

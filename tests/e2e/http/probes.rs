@@ -1,9 +1,9 @@
 //! `/livez` and `/readyz` as load balancers request them: without a token, and with any host name.
 
 use dsync_core::access::Right;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Answer, Web};
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Answer, Web};
+use dsync_harness::process::{Cluster, Plan};
 
 use super::closed::{closed_plan, secret};
 

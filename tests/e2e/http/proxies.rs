@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::access::Right;
-use dsync_tests::process::load_balancer::{Balancer, BalancerPlan, LoadBalancer};
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Dev, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::load_balancer::{Balancer, BalancerPlan, LoadBalancer};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Dev, dsctl};
+use dsync_harness::source::root;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 

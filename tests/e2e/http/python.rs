@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Dev, binaries};
-use dsync_tests::source::root;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{Dev, binaries};
+use dsync_harness::source::root;
 
 #[test]
 fn the_python_client_passes_its_tests() {

@@ -1,11 +1,11 @@
 //! Job queues over HTTP.
 
-use dsync_tests::process::Dev;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Web, ask, ask_with};
+use dsync_harness::process::Dev;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Web, ask, ask_with};
 use serde_json::{Value, json};
 
-async fn post(dev: &Dev, line: &str, body: &str) -> dsync_tests::process::web::Answer {
+async fn post(dev: &Dev, line: &str, body: &str) -> dsync_harness::process::web::Answer {
     ask(&dev.lock, &format!("POST /v1/queue/{line}"), body.as_bytes()).await
 }
 

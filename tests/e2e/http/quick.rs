@@ -7,8 +7,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::{fs, thread};
 
-use dsync_tests::process::{Dev, binaries};
-use dsync_tests::source::root;
+use dsync_harness::process::{Dev, binaries};
+use dsync_harness::source::root;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

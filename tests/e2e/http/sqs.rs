@@ -9,9 +9,9 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::web::{Web, ask, ask_with};
-use dsync_tests::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, dsctl, python};
-use dsync_tests::source::root;
+use dsync_harness::process::web::{Web, ask, ask_with};
+use dsync_harness::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, dsctl, python};
+use dsync_harness::source::root;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,7 +40,7 @@ fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
     let mut command = isolated_python();
     command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(files);
     command.env("SQS_NODES", urls.collect::<Vec<_>>().join(","));
-    command.env("DSCTL", dsync_tests::process::binaries::dsctl());
+    command.env("DSCTL", dsync_harness::process::binaries::dsctl());
     command
 }
 
@@ -287,7 +287,7 @@ mod long {
     async fn a_worker_of_celery_outlasts_full_memory() {
         let mut command = isolated_python();
         command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
-        command.arg("test_celery_full.py").env("DSCTL", dsync_tests::process::binaries::dsctl());
+        command.arg("test_celery_full.py").env("DSCTL", dsync_harness::process::binaries::dsctl());
         command.env("PATH", std::env::var_os("PATH").unwrap());
         assert_succeeds(command).await;
     }

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Answer, Web, ask, ask_with};
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::source::root;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::{Answer, Web, ask, ask_with};
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::source::root;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use rustix::process::Signal;

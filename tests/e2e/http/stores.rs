@@ -1,9 +1,9 @@
 //! Clusters of queue or cache nodes, on either store.
 
 use dsync_core::node::Role;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 
 /// Where nodes keep their state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The W3C trace context of a push reaches the job's consumer.
 
 use dsync_core::node::Role;
-use dsync_tests::process::dsctl;
-use dsync_tests::process::web::{ask, ask_with};
+use dsync_harness::process::dsctl;
+use dsync_harness::process::web::{ask, ask_with};
 use serde_json::json;
 
 use super::stores::{Nodes, Store};

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::ask;
-use dsync_tests::process::{Dev, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::web::ask;
+use dsync_harness::process::{Dev, dsctl};
+use dsync_harness::source::root;
 use serde_json::{Value, json};
 
 /// Operations that need no step, because they do not return an ordinary JSON document.

@@ -3,7 +3,7 @@
 
 use std::process::Stdio;
 
-use dsync_tests::process::{Cluster, dsctl};
+use dsync_harness::process::{Cluster, dsctl};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 

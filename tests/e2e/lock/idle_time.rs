@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::{Cluster, Plan};
 use futures::future::join_all;
 use rustix::process::Signal;
 

@@ -1,6 +1,6 @@
 //! Reentrant locks: each nested acquisition, or level, has its own lease and release.
 
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::{Cluster, Plan};
 
 use crate::cli::shell_owners::run_bash_script;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dsync::lock::{Acquire, LockError, Mode, Session, SessionOptions};
 use dsync_core::lock::LockView;
-use dsync_tests::load::holdings::list;
-use dsync_tests::load::library::{Ledger, use_library};
-use dsync_tests::process::Cluster;
+use dsync_harness::load::holdings::list;
+use dsync_harness::load::library::{Ledger, use_library};
+use dsync_harness::process::Cluster;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 

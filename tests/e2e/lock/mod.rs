@@ -1,6 +1,5 @@
 //! The lock service, used through the library and `dsctl`.
 
-mod chaos;
 mod following;
 mod idle_time;
 mod levels;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::lock::{Acquire, Loss, Session, SessionOptions, holders};
-use dsync_tests::process::Cluster;
-use dsync_tests::process::web::{ask, ask_with};
+use dsync_harness::process::Cluster;
+use dsync_harness::process::web::{ask, ask_with};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -88,7 +88,8 @@ async fn a_hung_command_is_stopped_before_max_hold_expires() {
     // On SIGTERM, the command checks that it still holds the lock, and then keeps running.
     let script = "trap 'dsctl lock validate a --token $DSYNC_LOCK_TOKEN -o json' TERM; \
                   while :; do sleep 0.1; done";
-    let script = script.replace("dsctl", dsync_tests::process::binaries::dsctl().to_str().unwrap());
+    let script =
+        script.replace("dsctl", dsync_harness::process::binaries::dsctl().to_str().unwrap());
     let run = ["lock", "run", "a", "--ttl", "1h", "--max-hold", "6s", "--", "sh", "-c", &script];
     let run = cluster.dsctl(&run).await;
     run.expect(80);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dsync::lock::{Acquire, LockError, Session, SessionOptions, list};
-use dsync_tests::process::Cluster;
+use dsync_harness::process::Cluster;
 
 async fn open_session(cluster: &Cluster) -> Session {
     Session::open(&cluster.client("app"), SessionOptions::new("app")).await.unwrap()

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Lookup, Outcome, Policy, Request};
-use dsync_tests::load::holdings;
-use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Plan, Run, dsctl};
+use dsync_harness::load::holdings;
+use dsync_harness::process::node::send;
+use dsync_harness::process::{Background, Cluster, Plan, Run, dsctl};
 use rustix::process::Signal;
 
 async fn lock_run(cluster: &Cluster, options: &[&str], child: &[&str]) -> Run {

@@ -1,9 +1,9 @@
 //! Clusters form even if their nodes are not configured with an address to advertise.
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::Node;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{Cluster, Plan};
 
 /// Each node has its own loopback address, so all can use the same port, as on separate machines.
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Run, dsctl};
+use dsync_harness::process::{Cluster, Plan, Run, dsctl};
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 use tokio::io::copy_bidirectional;

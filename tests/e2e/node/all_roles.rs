@@ -7,11 +7,11 @@ use dsync::CallOptions;
 use dsync::api::{AdminRequest, request_target};
 use dsync_core::node::Role;
 use dsync_core::raft::change::MemberRequest;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::machines::{self, has, put, wait_until_all_roles_serve};
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::machines::{self, has, put, wait_until_all_roles_serve};
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
 
 use crate::docs::manual::{MAJORITY_OF_ALL, procedure_commands, run_shell_commands};
 use crate::security::cluster_tokens::{accepts_token, create_admin_token, enable_cluster_secret};

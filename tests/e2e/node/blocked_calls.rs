@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::slow_disk::SlowDisk;
-use dsync_tests::process::{Cluster, Node, machines};
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::slow_disk::SlowDisk;
+use dsync_harness::process::{Cluster, Node, machines};
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::process::Signal;
 
@@ -104,7 +104,7 @@ async fn a_node_that_cannot_start_exits_while_its_log_is_stalled() {
     // A second process with the same settings finds the ports in use, and writes to the same pipe.
     let node = cluster.node(0);
     let pipe = File::options().write(true).open(node.log.with_extension("pipe")).unwrap();
-    let mut second = tokio::process::Command::new(dsync_tests::process::binaries::dsd());
+    let mut second = tokio::process::Command::new(dsync_harness::process::binaries::dsd());
     second.arg("--env-file").arg(&node.env_file).args(["--node-type", "all"]);
     second.env_clear().env("TMPDIR", cluster.folder()).stderr(pipe).kill_on_drop(true);
     let status = tokio::time::timeout(EXITS_WITHIN, second.spawn().unwrap().wait()).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::load::admin_latency::LatencyRig;
+use dsync_harness::load::admin_latency::LatencyRig;
 
 /// Number of stored records: a tenth of the benchmark's.
 const RECORDS: u64 = 100_000;

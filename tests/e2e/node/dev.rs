@@ -5,9 +5,9 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{binaries, dsctl, web};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{binaries, dsctl, web};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 

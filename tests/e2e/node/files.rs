@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, dsctl};
+use dsync_harness::process::{Cluster, Plan, dsctl};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777

@@ -5,9 +5,9 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Lookup, Outcome, RequestKey};
-use dsync_tests::load::holdings::{acquire, call, name, open, request};
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::{Cluster, dsctl};
+use dsync_harness::load::holdings::{acquire, call, name, open, request};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::{Cluster, dsctl};
 use rustix::process::Signal;
 use tokio::time::sleep;
 

@@ -1,10 +1,10 @@
 //! Valid requests whose cost could grow with their size times the amount of stored data. In that
 //! case, each would keep a role's thread busy for several times `CPU_TICKS_MAX`.
 
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::web::{self, Answer};
-use dsync_tests::process::{Cluster, machines};
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::web::{self, Answer};
+use dsync_harness::process::{Cluster, machines};
 use futures::future::join_all;
 use serde_json::{Value, json};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::{Node, http_get};
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Cluster, Plan, shape};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Cluster, Plan, shape};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -35,7 +35,7 @@ async fn a_second_signal_stops_a_node_immediately_without_data_loss() {
     let mut cluster = Cluster::start(1).await;
     let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h", "-o", "json"]).await.ok();
     // A waiting client keeps the graceful shutdown from finishing.
-    let mut waiting = dsync_tests::process::dsctl::command(
+    let mut waiting = dsync_harness::process::dsctl::command(
         &cluster.endpoints(),
         &["lock", "acquire", "a", "--owner", "other", "--wait", "5m"],
     )

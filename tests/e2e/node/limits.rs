@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{AdminRequest, LockRequest, NodeRequest, RequestHeader};
-use dsync_tests::load::holdings;
-use dsync_tests::process::node::{Node, http_get};
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::{Raw, open_idle_connections, request_frame};
+use dsync_harness::load::holdings;
+use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::wire::{Raw, open_idle_connections, request_frame};
 use futures::future::join_all;
 use tokio::time::timeout;
 

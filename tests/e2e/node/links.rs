@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Plan, dsctl};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{Cluster, Plan, dsctl};
 
 const CLOSED: Rule = Rule {
     closed: true,

@@ -21,3 +21,7 @@ mod overload;
 mod peers;
 mod slow_clients;
 mod three_machines;
+
+mod basic {
+    mod config;
+}

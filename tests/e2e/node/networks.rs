@@ -9,13 +9,13 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::AdminRequest;
 use dsync_core::node::Role;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::namespace::{Answers, NameServer, Namespace};
-use dsync_tests::process::node::Node;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, web};
-use dsync_tests::source::root;
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::namespace::{Answers, NameServer, Namespace};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl, web};
+use dsync_harness::source::root;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,8 +66,7 @@ async fn wait_for_root_cause(cluster: &Cluster, id: &str) -> Diagnosis {
 
 #[tokio::test]
 async fn a_leader_whose_packets_are_dropped_is_replaced() {
-    let test = "node::networks::a_leader_whose_packets_are_dropped_is_replaced";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
         wait_until_all_serve(&cluster).await;
@@ -81,8 +80,7 @@ async fn a_leader_whose_packets_are_dropped_is_replaced() {
 
 #[tokio::test]
 async fn followers_serve_while_new_connections_to_the_leader_fail() {
-    let test = "node::networks::followers_serve_while_new_connections_to_the_leader_fail";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
@@ -107,8 +105,7 @@ async fn followers_serve_while_new_connections_to_the_leader_fail() {
 
 #[tokio::test]
 async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_reported() {
-    let test = "node::networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_reported";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
     wait_until_all_serve(&cluster).await;
     let leader = cluster.wait_for_leader().await.at;
@@ -149,8 +146,7 @@ async fn a_follower_cut_off_from_the_leader_serves_through_another_follower() {
 
 #[tokio::test]
 async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
-    let test = "node::networks::a_leader_is_elected_while_all_new_connections_between_nodes_fail";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     for how in ["REJECT", "DROP"] {
         // Nodes connect to the advertised ports, clients to the others.
         let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
@@ -208,8 +204,7 @@ async fn start_with_dns_names(names: &NameServer, dot: &str) -> Cluster {
 
 #[tokio::test]
 async fn a_leader_is_elected_while_dns_is_slow_or_down() {
-    let test = "node::networks::a_leader_is_elected_while_dns_is_slow_or_down";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let names = network.start_name_server(1);
     let mut cluster = start_with_dns_names(&names, "").await;
     for (answers, said) in [
@@ -245,8 +240,7 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
 /// A stopped container loses its DNS name, which must not be blamed on DNS.
 #[tokio::test]
 async fn a_stopped_node_whose_dns_name_disappears_is_reported_as_down() {
-    let test = "node::networks::a_stopped_node_whose_dns_name_disappears_is_reported_as_down";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let names = network.start_name_server(1);
     let mut cluster = start_with_dns_names(&names, ".").await;
     wait_for_healthy_dns(&cluster).await;
@@ -270,8 +264,7 @@ async fn wait_for_healthy_dns(cluster: &Cluster) {
 
 #[tokio::test]
 async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
-    let test = "node::networks::a_client_caches_addresses_during_dns_outages_and_follows_changes";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let names = network.start_name_server(1);
     let mut cluster = Cluster::start(1).await;
     names.set(&host(0), Ipv4Addr::LOCALHOST);
@@ -303,8 +296,7 @@ async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
 
 #[tokio::test]
 async fn the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages() {
-    let test = "node::networks::the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let names = network.start_name_server(5);
     names.set(&host(0), Ipv4Addr::LOCALHOST);
     let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
@@ -330,8 +322,7 @@ for name in sys.stdin:
 
 #[tokio::test]
 async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
-    let test = "node::networks::the_python_client_uses_its_cached_address_while_dns_is_down";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let names = network.start_name_server(1);
     let cluster = Cluster::start(1).await;
     names.set("dsync.default.svc", Ipv4Addr::LOCALHOST);
@@ -356,8 +347,7 @@ async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
 
 #[tokio::test]
 async fn a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons() {
-    let test = "node::networks::a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let cluster = start_with_dns_names(&network.start_name_server(5), ".").await;
     wait_until_all_serve(&cluster).await;
     // Members' addresses are stored without the trailing dot, as earlier versions store them.
@@ -407,7 +397,7 @@ async fn an_unbracketed_ipv6_address_that_seems_to_have_a_port_warns() {
     {
         let node =
             Node::prepare(folder.path(), "a", 8001, 8002, &format!("NODE_ADVERTISE={advertise}\n"));
-        let output = Command::new(dsync_tests::process::binaries::dsd())
+        let output = Command::new(dsync_harness::process::binaries::dsd())
             .env_clear()
             .args(["--node-type", "lock", "--check-config", "--env-file"])
             .arg(&node.env_file)

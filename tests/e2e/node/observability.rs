@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::source::root;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::source::root;
 
 /// Returns the `dsync_*` metric names in `text`, without suffixes such as `_total` or `_bucket`.
 fn metric_names(text: &str) -> BTreeSet<String> {

@@ -4,9 +4,9 @@
 use std::fs;
 use std::process::Command;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
 use rustix::process::Signal;
 
 use super::three_machines::{run_at_terminal, run_script};
@@ -112,10 +112,6 @@ async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
 async fn an_init_that_times_out_reports_the_unresponsive_address() {
     let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     cluster.spawn_all().await;
-    // A node that is suspended before it listens refuses connections, instead of leaving them unanswered.
-    for node in &cluster.nodes {
-        node.wait_until_logged("listening").await;
-    }
     cluster.node(2).signal(Signal::STOP);
     let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
     let silent = &cluster.nodes[2].listen;
@@ -198,8 +194,7 @@ async fn the_http_doctor_route_supports_skipping_checks() {
 
 #[tokio::test]
 async fn doctor_checks_the_env_file_of_the_installed_node() {
-    let test = "node::operators::doctor_checks_the_env_file_of_the_installed_node";
-    let Some(_network) = Namespace::enter(test) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let cluster = machines::start(3, "").await;
     run_script(cluster.folder(), "mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
     let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
@@ -219,8 +214,7 @@ async fn doctor_checks_the_env_file_of_the_installed_node() {
 
 #[tokio::test]
 async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
-    let test = "node::operators::a_read_only_disk_is_not_blamed_on_the_stored_tokens";
-    let Some(_network) = Namespace::enter(test) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let mut cluster = machines::start(1, &enable_cluster_secret()).await;
     create_writer_token(&cluster, "app").await;
     let node = cluster.node(0);

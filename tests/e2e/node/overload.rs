@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Settled};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::redis::{Redis, RedisPlan};
-use dsync_tests::process::slow_link::SlowLink;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::redis::{Redis, RedisPlan};
+use dsync_harness::process::slow_link::SlowLink;
+use dsync_harness::process::{Cluster, Plan};
 use futures::future::join_all;
 use tokio::time::sleep;
 

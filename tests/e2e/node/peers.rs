@@ -13,9 +13,9 @@ use dsync_core::Code;
 use dsync_core::node::{ClusterId, DIRECTORY_MAX, DirectoryEntry, Hello, RaftId, Role};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::{Cluster, clock, dsctl, net};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::node::Node;
+use dsync_harness::process::{Cluster, clock, dsctl, net};
 use futures::future::join_all;
 use tokio::task::unconstrained;
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use dsync::api::{AdminRequest, LockRequest, NodeRequest, RequestHeader};
-use dsync_tests::load::holdings::{self, call};
-use dsync_tests::process::Cluster;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::wire::{Raw, request_frame};
+use dsync_harness::load::holdings::{self, call};
+use dsync_harness::process::Cluster;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::wire::{Raw, request_frame};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::dsctl::{self, Run};
-use dsync_tests::process::machines::{self, put};
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::{Cluster, Redis, RedisPlan, binaries, web};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::dsctl::{self, Run};
+use dsync_harness::process::machines::{self, put};
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::{Cluster, Redis, RedisPlan, binaries, web};
 use tempfile::TempDir;
 
 use crate::security::cluster_tokens::{create_admin_token, enable_cluster_secret};
@@ -31,7 +31,7 @@ pub(super) async fn run_script(folder: &Path, script: &str) -> Run {
 /// Returns what `dsctl` prints at a terminal.
 pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> String {
     let access =
-        dsync_tests::process::access::current_access().into_iter().flat_map(|it| it.variables());
+        dsync_harness::process::access::current_access().into_iter().flat_map(|it| it.variables());
     let variables: Vec<_> = access.map(|(key, value)| format!("{key}={value} ")).collect();
     let line = format!(
         "stty cols 120; NO_COLOR=1 {}dsctl -e {} {arguments}",
@@ -47,8 +47,7 @@ pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> Strin
 
 #[tokio::test]
 async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
-    let test = "node::three_machines::plain_dsctl_finds_the_cluster_while_the_local_node_is_down";
-    let Some(_network) = Namespace::enter(test) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let secret = enable_cluster_secret();
     let mut cluster = machines::start(3, &secret).await;
     cluster.node(0).kill();
@@ -85,8 +84,7 @@ async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
 
 #[tokio::test]
 async fn plain_dsctl_refuses_to_choose_between_two_clusters() {
-    let test = "node::three_machines::plain_dsctl_refuses_to_choose_between_two_clusters";
-    let Some(_network) = Namespace::enter(test) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let cluster = machines::start(1, "").await;
     let run = async |script: &str| run_script(cluster.folder(), script).await;
     run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
@@ -134,8 +132,7 @@ async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
 
 #[tokio::test]
 async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
-    let test = "node::three_machines::a_member_keeps_its_name_and_data_when_its_defaults_change";
-    let Some(_network) = Namespace::enter(test) else { return };
+    let Some(_network) = Namespace::enter() else { return };
     let folder = TempDir::new().unwrap();
     let on_host = async |name: &str, settings: &str, command: &str| {
         let start = format!(

@@ -3,7 +3,7 @@
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
-use dsync_tests::process::Cluster;
+use dsync_harness::process::Cluster;
 
 use super::table::{job, pop_command, send_command};
 use super::{dsctl_queue, queue_stat, start_node, start_redis};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Run, dsctl, web};
+use dsync_harness::process::{Cluster, Run, dsctl, web};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

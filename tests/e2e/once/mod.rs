@@ -6,7 +6,7 @@ mod lost;
 mod table;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 
 async fn start_redis() -> Redis {
     Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await
@@ -25,7 +25,7 @@ async fn start_node(role: Role, redis: Option<u16>) -> Cluster {
 }
 
 /// Runs `dsctl queue` with these space-separated arguments and JSON output.
-async fn dsctl_queue(cluster: &Cluster, words: &str) -> dsync_tests::process::Run {
+async fn dsctl_queue(cluster: &Cluster, words: &str) -> dsync_harness::process::Run {
     let line = format!("queue {words} -o json");
     cluster.dsctl(&line.split(' ').collect::<Vec<_>>()).await
 }

@@ -24,9 +24,9 @@ use dsync_core::queue::{
     QueueMachine, Receipt, Request,
 };
 use dsync_core::raft::LogPosition;
+use dsync_harness::wire::golden::recorded_samples;
 
 use super::{start_node, start_redis};
-use crate::basic::{golden, golden_cache, golden_queue};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -160,7 +160,7 @@ impl QueueTarget {
 /// Returns the test commands for this kind, each paired with a command to run before the
 /// repetition.
 ///
-/// A kind without a match arm uses its sample from `golden_queue`. Add an arm if the command needs
+/// A kind without a match arm uses its recorded sample. Add an arm if the command needs
 /// real receipts, or if another command in between would reveal a second effect.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is tested without an edit here")]
 fn queue_cases(
@@ -203,7 +203,9 @@ async fn the_redis_script_executes_every_queue_command() {
     machine.set_format(Format::LATEST);
     let mut script = QueueTarget::Node(cluster.client("script"));
     let mut machine = QueueTarget::Machine(machine, 0);
-    for (number, command) in golden_queue::all_commands().into_iter().enumerate() {
+    for (number, command) in
+        recorded_samples::<Command>("golden_queue__commands").into_iter().enumerate()
+    {
         if command.is_internal() {
             continue;
         }
@@ -219,7 +221,7 @@ async fn the_redis_script_executes_every_queue_command() {
 }
 
 async fn check_queue_commands(mut place: QueueTarget) {
-    for (number, kind) in golden_queue::all_commands().iter().enumerate() {
+    for (number, kind) in recorded_samples::<Command>("golden_queue__commands").iter().enumerate() {
         let queue = name(&format!("q{number}"));
         let taking = pop_command(1, false);
         let Command::Pop { request, .. } = taking else { panic!() };
@@ -339,7 +341,7 @@ async fn holders(client: &Client, lock: &Name) -> Vec<(Token, Mode, u32)> {
 }
 
 async fn check_lock_requests(client: &Client) {
-    for request in golden::all_lock_requests() {
+    for request in recorded_samples::<LockRequest>("golden__lock_requests") {
         let expected = match request {
             LockRequest::Do(_) => continue,
             // Every keep-alive renews the session, so repeating one is harmless.
@@ -357,7 +359,7 @@ async fn check_lock_requests(client: &Client) {
         };
         assert_eq!(request.rules().idempotency, expected, "{request:?}");
     }
-    for (number, kind) in golden::all_commands().iter().enumerate() {
+    for (number, kind) in recorded_samples::<lock::Command>("golden__commands").iter().enumerate() {
         let lock = name(&format!("lock{number}"));
         let opened = send_lock_command(
             client,
@@ -467,7 +469,7 @@ async fn check_cache_requests(client: &Client) {
         CacheRequest::Key(KeyRequest::Do { changes: vec![(key.clone().into(), set_action())] });
     let read =
         CacheRequest::Key(KeyRequest::Get { keys: vec![key.clone().into()], max_stale_ms: None });
-    let kinds = golden_cache::all_requests();
+    let kinds = recorded_samples::<CacheRequest>("golden_cache__requests");
     for (request, repetition, refill) in kinds.iter().flat_map(|kind| cache_cases(kind, &key)) {
         assert_eq!(request.rules().idempotency, repetition, "{request:?}");
         run(&fill, 0).await;

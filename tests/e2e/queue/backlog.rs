@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_tests::jobs::stats;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::web::{self, Web};
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::stats;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::web::{self, Web};
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::timeouts::assert_within;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;

@@ -7,9 +7,9 @@ use dsync_core::migrate::queue::history_limits::DEAD_MAX;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, JobResult, NewJob, Receipt, State};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
 use futures::future::join_all;
 use serde_json::Value;
 

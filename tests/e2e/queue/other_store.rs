@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, machines};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, machines};
 
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 /// A line that every node's file has. The tests add settings before it.

@@ -8,9 +8,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_core::queue::{Command, IfExists, NewJob, State};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, machines};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl, machines};
 use serde_json::{Value, json};
 
 use super::queue_export::{

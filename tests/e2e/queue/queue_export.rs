@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::queue;
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
 use serde_json::{Value, json};
 
 pub(super) async fn start_on_raft() -> Cluster {

@@ -4,11 +4,11 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use dsync_core::node::Role;
-use dsync_tests::jobs::wait_for_ring;
-use dsync_tests::process::node::shell_code;
-use dsync_tests::process::redis::{Redis, RedisPlan};
-use dsync_tests::process::redis_sets::replica_of;
-use dsync_tests::process::{Cluster, Plan, Run, dsctl};
+use dsync_harness::jobs::wait_for_ring;
+use dsync_harness::process::node::shell_code;
+use dsync_harness::process::redis::{Redis, RedisPlan};
+use dsync_harness::process::redis_sets::replica_of;
+use dsync_harness::process::{Cluster, Plan, Run, dsctl};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

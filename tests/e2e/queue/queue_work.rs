@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Failure, Job, Producer, QueueError, Status};
 use dsync_core::node::Role;
-use dsync_tests::process::node::{http_get, send, shell_code};
-use dsync_tests::process::{Background, Cluster, Plan, dsctl};
+use dsync_harness::process::node::{http_get, send, shell_code};
+use dsync_harness::process::{Background, Cluster, Plan, dsctl};
 use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::Value;
 use tokio::process::{Child, Command};

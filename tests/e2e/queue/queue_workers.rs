@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dsync::queue::{Finished, Job, JobLookup, Producer, Queue, Settings};
 use dsync_core::node::Role;
-use dsync_tests::process::dsctl::command;
-use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Plan};
+use dsync_harness::process::dsctl::command;
+use dsync_harness::process::node::send;
+use dsync_harness::process::{Background, Cluster, Plan};
 use rustix::process::Signal;
 
 async fn start() -> (Cluster, Producer, Queue) {

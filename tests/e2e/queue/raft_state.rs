@@ -9,11 +9,11 @@ use dsync_core::node::Role;
 use dsync_core::queue::{
     Command, JobView, NewJob, PAYLOAD_MAX, Pushed, Receipt, Settled, State, Totals,
 };
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::load::jobs::{Load, Mix};
-use dsync_tests::process::local::{Local, common_state_hash, wait_until};
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::load::jobs::{Load, Mix};
+use dsync_harness::process::local::{Local, common_state_hash, wait_until};
+use dsync_harness::process::{Cluster, Plan};
 use tokio::time::sleep;
 
 const LONG: Duration = Duration::from_secs(3_600);

@@ -1,5 +1,4 @@
-//! Tests queues with real nodes and a real Redis. Acknowledged jobs must survive the death of any
-//! process.
+//! Queue nodes on a Redis that refuses, forgets or delays their calls.
 
 use std::time::Duration;
 
@@ -10,12 +9,11 @@ use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command, JobId, NewJob, Outcome, Pushed, Query, QueryResult};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::jobs::{QueueTestClient, command, wait_for_pops, wait_for_ring};
-use dsync_tests::load::jobs::{Load, Mix};
-use dsync_tests::process::redis::{Redis, RedisPlan};
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::timeouts::assert_within;
-use dsync_tests::wire::{net, test_client_hello};
+use dsync_harness::jobs::{QueueTestClient, command, wait_for_pops, wait_for_ring};
+use dsync_harness::process::redis::{Redis, RedisPlan};
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::timeouts::assert_within;
+use dsync_harness::wire::{net, test_client_hello};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -40,15 +38,6 @@ fn prepare(redis: &Redis, size: usize, more: &str) -> Cluster {
     Cluster::prepare(Plan { role: Some(Role::Queue), size, lines, ..Plan::default() })
 }
 
-async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
-    println!("{:?}", load.finish_and_check(&cluster.client("judge"), &queue(), faults).await);
-}
-
-fn workload_mix(jobs: u64, rough: bool, pause_ms: u64) -> Mix {
-    let pause = Duration::from_millis(pause_ms);
-    Mix { producers: 4, consumers: 6, jobs, rough, pause }
-}
-
 fn job(number: u32) -> NewJob {
     NewJob {
         id: JobId::random(number.into()),
@@ -66,14 +55,6 @@ fn job(number: u32) -> NewJob {
 async fn push(cluster: &Cluster, number: u32, within: Duration) -> Result<Outcome, Fault> {
     let client = cluster.client("pusher");
     command(&client, &queue(), Command::push(vec![job(number)]), within).await
-}
-
-#[tokio::test]
-async fn without_faults_every_job_is_delivered_once() {
-    let redis = Redis::start(durable_redis_plan()).await;
-    let cluster = start(&redis, 3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 1, workload_mix(4_000, false, 0));
-    verify_load(&cluster, load, false).await;
 }
 
 /// Returns whether the push created a new job.
@@ -233,91 +214,21 @@ async fn blocking_pop_at(address: String) -> Result<QueueReply, Fault> {
         .result
 }
 
-/// `.config/nextest.toml` runs few of these at a time.
-mod faults {
-    use super::*;
-
-    /// While Redis is frozen, a push fails with a typed error within the caller's timeout. Pushes
-    /// succeed again soon after Redis resumes.
-    #[tokio::test]
-    async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
-        let redis = Redis::start(durable_redis_plan()).await;
-        let cluster = start(&redis, 3).await;
-        assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
-        redis.suspend();
-        let begun = Instant::now();
-        let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
-        assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
-        assert_within(begun.elapsed(), Duration::from_millis(4_500));
-        sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
-        redis.resume();
-        let begun = Instant::now();
-        assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
-        assert_within(begun.elapsed(), Duration::from_secs(3));
-    }
-
-    mod long {
-        use super::*;
-
-        /// Q1, Q10, Q11: nodes and Redis itself are killed and frozen in turn.
-        #[tokio::test]
-        async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
-            let mut redis = Redis::start(durable_redis_plan()).await;
-            let mut cluster = start(&redis, 3).await;
-            let load = Load::start(
-                |name| cluster.client(name),
-                &queue(),
-                2,
-                workload_mix(20_000, true, 4),
-            );
-            let mut round = 0;
-            while !load.all_pushed() || round < 8 {
-                sleep(Duration::from_millis(1_500)).await;
-                let at = round % 3;
-                match round % 4 {
-                    0 => cluster.node(at).kill(),
-                    1 => redis.kill9(),
-                    2 => cluster.node(at).signal(Signal::STOP),
-                    _ => redis.suspend(),
-                }
-                sleep(Duration::from_millis(1_500)).await;
-                match round % 4 {
-                    0 => cluster.spawn_all().await,
-                    1 => redis.restart().await,
-                    2 => cluster.node(at).signal(Signal::CONT),
-                    _ => redis.resume(),
-                }
-                round += 1;
-            }
-            println!("{round} faults");
-            verify_load(&cluster, load, true).await;
-        }
-
-        /// Q10: nodes come and go under load.
-        #[tokio::test]
-        async fn three_nodes_become_six_and_three_again_without_losing_jobs() {
-            let redis = Redis::start(durable_redis_plan()).await;
-            let mut cluster = start(&redis, 6).await;
-            for at in 3..6 {
-                cluster.node(at).kill();
-            }
-            wait_for_ring(&cluster, 3).await;
-            let load = Load::start(
-                |name| cluster.client(name),
-                &queue(),
-                5,
-                workload_mix(8_000, false, 4),
-            );
-            sleep(Duration::from_secs(1)).await;
-            cluster.spawn_all().await;
-            wait_for_ring(&cluster, 6).await;
-            sleep(Duration::from_secs(1)).await;
-            for at in 3..6 {
-                cluster.node(at).signal(Signal::TERM);
-                assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
-            }
-            wait_for_ring(&cluster, 3).await;
-            verify_load(&cluster, load, false).await;
-        }
-    }
+/// While Redis is frozen, a push fails with a typed error within the caller's timeout. Pushes
+/// succeed again soon after Redis resumes.
+#[tokio::test]
+async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
+    let redis = Redis::start(durable_redis_plan()).await;
+    let cluster = start(&redis, 3).await;
+    assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
+    redis.suspend();
+    let begun = Instant::now();
+    let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
+    assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
+    assert_within(begun.elapsed(), Duration::from_millis(4_500));
+    sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
+    redis.resume();
+    let begun = Instant::now();
+    assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
+    assert_within(begun.elapsed(), Duration::from_secs(3));
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::redis_sets::{Shards, replica_of};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
-use dsync_tests::source::root;
+use dsync_harness::process::redis_sets::{Shards, replica_of};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 /// Returns a command that runs `docker/redis-data` in `folder`.

@@ -7,10 +7,10 @@ use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, NewJob, Outcome, Query, QueryResult, Receipt, Settled, State};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
 
 const JOBS: usize = 40;
 /// The payload size of each job. A script call moves about half a megabyte, which is 6 jobs.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, NewJob, Settled};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -28,7 +28,7 @@ async fn start(redis: &Redis) -> (Cluster, QueueTestClient) {
 /// Pushes a job, with a timeout of [`WITHIN`].
 async fn push(client: &QueueTestClient, id: &str) -> Result<(), Fault> {
     let push = Command::push(vec![job(id, "x")]);
-    dsync_tests::jobs::command(client.client(), client.queue(), push, WITHIN).await.map(|_| ())
+    dsync_harness::jobs::command(client.client(), client.queue(), push, WITHIN).await.map(|_| ())
 }
 
 /// Pushes until a push fails without effect and with `what` in its message. A push that was in

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use dsync_core::Effect;
 use dsync_core::queue::{Command, Outcome, Settled, partition_of};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job};
-use dsync_tests::process::Cluster;
-use dsync_tests::process::redis_sets::{Shards, Watched};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job};
+use dsync_harness::process::Cluster;
+use dsync_harness::process::redis_sets::{Shards, Watched};
 use tokio::time::sleep;
 
 use super::redis_losses::wait_for_saved_servers;
@@ -76,7 +76,7 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
 /// failover. Valkey also gets a `COORDINATED` failover, which only it supports.
 #[tokio::test]
 async fn planned_failovers_by_sentinel_lose_nothing() {
-    let server = dsync_tests::process::redis::program("redis-server");
+    let server = dsync_harness::process::redis::program("redis-server");
     let version = Program::new(server).arg("--version").output().unwrap().stdout;
     let watched = Watched::start().await;
     let cluster = start(2, watched.lines_with_one_sentinel()).await;

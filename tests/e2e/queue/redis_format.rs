@@ -10,12 +10,12 @@ use dsync_core::queue::redis::{MEMBERS, encode_heartbeat};
 use dsync_core::redis::fence::{self, FENCE, FENCED};
 use dsync_core::redis::formats::{LAYOUT, layout};
 use dsync_core::redis::{Call, Reply};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::redis_sets::Shards;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
-use dsync_tests::queue::scripts::convert_redis_value;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::redis_sets::Shards;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::queue::scripts::convert_redis_value;
 
 const LEASE: Duration = Duration::from_secs(600);
 const QUEUES: usize = 8;

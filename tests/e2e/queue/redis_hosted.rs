@@ -1,8 +1,8 @@
 //! Tests common Redis deployments: sentinels with a password, and hosted services that hide
 //! commands.
 
-use dsync_tests::process::redis_sets::{Sentinel, sentinel_env_lines};
-use dsync_tests::process::{Redis, RedisPlan};
+use dsync_harness::process::redis_sets::{Sentinel, sentinel_env_lines};
+use dsync_harness::process::{Redis, RedisPlan};
 
 use super::redis_topologies::{prepare, redis_settings, start};
 

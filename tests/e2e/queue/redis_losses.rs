@@ -3,11 +3,11 @@
 
 use std::fs;
 
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::jobs::wait_for_ring;
-use dsync_tests::process::redis_sets::Shards;
-use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
-use dsync_tests::source::root;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::jobs::wait_for_ring;
+use dsync_harness::process::redis_sets::Shards;
+use dsync_harness::process::{Cluster, Node, Redis, RedisPlan};
+use dsync_harness::source::root;
 use tempfile::TempDir;
 
 use super::redis_topologies::{LONG, NONE, queue_client, redis_settings, start};

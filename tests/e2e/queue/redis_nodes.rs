@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled};
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::jobs::{ring, wait_for_ring};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::jobs::{ring, wait_for_ring};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -100,7 +100,7 @@ async fn lock_and_queue_nodes_forward_requests_to_each_other() {
     }
     let arguments = ["lock", "acquire", "a", "--owner", "me", "-o", "json"];
     let endpoint = queues.nodes.first().unwrap().listen.clone();
-    dsync_tests::process::dsctl::run(&endpoint, &arguments).await.ok();
+    dsync_harness::process::dsctl::run(&endpoint, &arguments).await.ok();
     let listed = locks.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     assert_eq!(listed.pointer("/holders/0/owner").and_then(|v| v.as_str()), Some("me"));
 }

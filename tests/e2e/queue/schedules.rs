@@ -9,11 +9,11 @@ use dsync::{CallOptions, Code};
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Delivery, JobId, Limits};
 use dsync_core::schedule::SCHEDULED_AT_HEADER;
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::local::wait_until_ready;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, clock};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::local::wait_until_ready;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, clock};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 

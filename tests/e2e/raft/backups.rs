@@ -5,8 +5,8 @@ use std::fs;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::machines::{self, has, put};
-use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::process::machines::{self, has, put};
+use dsync_harness::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 
 use crate::security::cluster_tokens::{accepts_token, create_admin_token, enable_cluster_secret};

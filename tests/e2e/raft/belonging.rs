@@ -6,10 +6,10 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::LockRequest;
 use dsync_core::node::Role;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::{Cluster, Plan, dsctl};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::Node;
+use dsync_harness::process::{Cluster, Plan, dsctl};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 

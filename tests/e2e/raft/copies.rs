@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use dsync_tests::process::node::Node;
-use dsync_tests::process::{Cluster, machines};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::{Cluster, machines};
 use rustix::process::Signal;
 
 use super::growing::LONG;

@@ -13,11 +13,11 @@ use dsync::api::{AdminReply, AdminRequest};
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Settled};
 use dsync_core::{Code, Fault};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::load::holdings::{self, lock_summaries};
-use dsync_tests::process::local::{Local, wait_until};
-use dsync_tests::process::{Cluster, dsctl};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::load::holdings::{self, lock_summaries};
+use dsync_harness::process::local::{Local, wait_until};
+use dsync_harness::process::{Cluster, dsctl};
 use serde_json::Value;
 
 /// Long enough that no lease ends during a test.

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use dsync_core::node::Role;
-use dsync_tests::process::dsctl::Run;
-use dsync_tests::process::{Cluster, Plan, clock};
+use dsync_harness::process::dsctl::Run;
+use dsync_harness::process::{Cluster, Plan, clock};
 use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::Value;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync::lock::{Acquire, Session, SessionOptions};
-use dsync_tests::load::{Load, Mix, holdings};
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Plan, dsctl};
+use dsync_harness::load::{Load, Mix, holdings};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{Cluster, Plan, dsctl};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

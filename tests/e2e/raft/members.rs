@@ -4,9 +4,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_tests::process::node::Node;
-use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Leader, Plan, dsctl, shape};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::proxy::Rule;
+use dsync_harness::process::{Cluster, Leader, Plan, dsctl, shape};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -191,7 +191,7 @@ async fn the_next_leader_finishes_a_change_interrupted_in_joint_consensus() {
         cluster.node(wiped).spawn();
         let deadline = Instant::now() + Duration::from_secs(30);
         let endpoints = vec![cluster.node(watched).listen.clone()];
-        let client = dsync_tests::process::cluster::client_of(endpoints, "watcher");
+        let client = dsync_harness::process::cluster::client_of(endpoints, "watcher");
         let joint = loop {
             let options = dsync::CallOptions {
                 timeout: Duration::from_secs(1),

@@ -9,10 +9,10 @@ use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobResult, Limits};
 use dsync_core::{Code, Fault, lock};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::{Cluster, Plan, machines};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::{Cluster, Plan, machines};
 use futures::future::join_all;
 
 /// A memory budget that leaves 6.4 MiB for data.

@@ -9,14 +9,14 @@ use dsync::{CallOptions, Client, Code, Fault};
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_core::protocol::unique_numbers::clock_value_from_wall_ms;
-use dsync_tests::load::holdings::{self, call};
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::local::{assign_cluster_id, common_state_hash};
-use dsync_tests::process::node::Node;
-use dsync_tests::process::web::{Web, ask};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
+use dsync_harness::load::holdings::{self, call};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::local::{assign_cluster_id, common_state_hash};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::web::{Web, ask};
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::released::data::Opened;
+use dsync_harness::released::releases;
 use serde_json::Value;
 
 /// Prepares nodes with the default `COUNT_FROM`, which tests usually override, and starts none.

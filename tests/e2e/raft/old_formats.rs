@@ -4,9 +4,9 @@
 use dsync::net::{Network as _, TcpNetwork};
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
-use dsync_tests::process::web::ask;
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
+use dsync_harness::process::web::ask;
+use dsync_harness::released::data::Opened;
+use dsync_harness::released::releases;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use dsync_core::node::Role;
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
+use dsync_harness::released::data::Opened;
+use dsync_harness::released::releases;
 use serde_json::{Map, Value};
 
 const ALL_NODES_SERVE: [&str; 6] = ["cluster", "wait", "--for", "nodes=3", "--timeout", "60s"];

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Lookup, Outcome, Token};
-use dsync_tests::load::holdings::{self, call, lock_summaries, name, request};
-use dsync_tests::process::{Cluster, Leader, shape};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::load::holdings::{self, call, lock_summaries, name, request};
+use dsync_harness::process::{Cluster, Leader, shape};
+use dsync_harness::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use dsync::Client;
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Event, EventKind, GrantStatus, Outcome};
-use dsync_tests::load::holdings::{self, acquire, call, name, request};
-use dsync_tests::process::node::{send, shell_code};
-use dsync_tests::process::{Cluster, dsctl};
+use dsync_harness::load::holdings::{self, acquire, call, name, request};
+use dsync_harness::process::node::{send, shell_code};
+use dsync_harness::process::{Cluster, dsctl};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 

@@ -6,15 +6,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use dsync::api::Source;
-use dsync_tests::cache::test_client::CacheTestClient;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::local::wait_until_ready;
-use dsync_tests::process::machines::{self, has, put};
-use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::slow_disk::SlowDisk;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Cluster, Node, dsctl};
+use dsync_harness::cache::test_client::CacheTestClient;
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::local::wait_until_ready;
+use dsync_harness::process::machines::{self, has, put};
+use dsync_harness::process::namespace::Namespace;
+use dsync_harness::process::slow_disk::SlowDisk;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Cluster, Node, dsctl};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -219,8 +219,7 @@ async fn a_leader_with_a_hung_disk_steps_down_and_its_memory_stays_bounded() {
 
 #[tokio::test]
 async fn doctor_reports_a_follower_that_receives_no_large_packets() {
-    let test = "raft::slow_disks::doctor_reports_a_follower_that_receives_no_large_packets";
-    let Some(network) = Namespace::enter(test) else { return };
+    let Some(network) = Namespace::enter() else { return };
     let (cluster, _disks) = start().await;
     network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
     repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;

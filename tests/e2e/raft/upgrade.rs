@@ -7,9 +7,9 @@
 use dsync_core::compat::format::Format;
 use dsync_core::config::Timers;
 use dsync_core::node::Role;
-use dsync_tests::process::dsctl::{self, Run};
-use dsync_tests::process::local::{Local, wait_until};
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::process::dsctl::{self, Run};
+use dsync_harness::process::local::{Local, wait_until};
+use dsync_harness::process::{Cluster, Plan};
 use serde_json::{Value, json};
 
 const PREVIOUS: Format = Format(Format::LATEST.0 - 1);

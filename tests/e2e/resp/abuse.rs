@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::frame;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::frame;
 use rustix::process::Signal;
 
 use super::connect;

@@ -1,7 +1,7 @@
 //! Operations are atomic from any node.
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
 use futures::future::join_all;
 
 use super::connect;

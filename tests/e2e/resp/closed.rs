@@ -5,8 +5,8 @@ use std::process::Command;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::{Access, Cluster, Plan, dsctl};
 use tempfile::TempDir;
 
 async fn connect_with_token(token: &str, address: &str) -> Resp {
@@ -121,7 +121,7 @@ async fn token_rights_prefixes_and_revocation_are_enforced() {
 
     std::fs::write(file("ca.pem"), &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let redis_cli = |options: &[&str]| {
-        let mut command = Command::new(dsync_tests::process::redis::program("redis-cli"));
+        let mut command = Command::new(dsync_harness::process::redis::program("redis-cli"));
         command.args(["-p", address.split_once(':').unwrap().1]).args(options).args(["GET", "pay"]);
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 use futures::future::{join_all, select};
 
 use super::connect;

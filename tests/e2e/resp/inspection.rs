@@ -6,10 +6,10 @@ use dsync::cache::CacheError;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Access, Cluster, Plan, dsctl, redis, web};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Access, Cluster, Plan, dsctl, redis, web};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

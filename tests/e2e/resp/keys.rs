@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use dsync::cache::Set;
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Cluster, Plan};
 
 use super::connect;
 

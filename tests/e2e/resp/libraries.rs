@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::source::root;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::source::root;
 use redis::{Commands, Value};
 
 /// Pairs of a library set, as named in `tests/scripts/servers`, and a Python program that uses it.
@@ -33,7 +33,7 @@ fn interpreter_command(interpreter: &Path, program: &str) -> Command {
 
 fn python(libraries: &str, program: &str) -> Command {
     let mut command =
-        interpreter_command(&dsync_tests::process::python::interpreter_with(libraries), program);
+        interpreter_command(&dsync_harness::process::python::interpreter_with(libraries), program);
     command.env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }

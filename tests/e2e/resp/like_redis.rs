@@ -1,8 +1,8 @@
 //! Sends the same random commands to Redis and to a node, and checks that the replies match.
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Redis, RedisPlan};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::{Redis, RedisPlan};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

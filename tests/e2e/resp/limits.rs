@@ -2,7 +2,7 @@
 
 use dsync::cache::Policy;
 use dsync::lock::Token;
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 
 use super::connect;
 

@@ -1,6 +1,6 @@
 //! Commands that frameworks typically send are batched into few Raft log entries.
 
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 use futures::future::join_all;
 
 use super::connect;

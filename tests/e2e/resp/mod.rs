@@ -1,5 +1,4 @@
 //! Tests of the Redis protocol against real nodes.
-#![recursion_limit = "256"]
 
 mod abuse;
 mod atomic;
@@ -28,8 +27,8 @@ mod stalls;
 mod times;
 mod transactions;
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
 
 /// Opens a Redis protocol connection to the node with this index.
 async fn connect(nodes: &Nodes, node: usize) -> Resp {

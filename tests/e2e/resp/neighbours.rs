@@ -1,8 +1,8 @@
 //! How Redis commands interact with other cache features: loads, eviction and node limits.
 
 use dsync::cache::Load;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
 
 use super::connect;
 
@@ -69,6 +69,6 @@ async fn commands_respect_loads_pins_and_transaction_limits() {
     a_long_transaction_is_applied_completely(&mut client).await;
     assert!(client.ask("XADD s * f v").await.starts_with("-REFUSED"));
     let metrics =
-        dsync_tests::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
+        dsync_harness::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
     assert!(metrics.contains("outcome=\"invalid_argument\"} 1"), "a refused command is counted");
 }

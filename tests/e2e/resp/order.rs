@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::released::data::Opened;
+use dsync_harness::released::releases;
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

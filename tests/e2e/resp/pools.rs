@@ -6,10 +6,10 @@ use dsync::net::Stream;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::resp::frame;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Access, Cluster, Plan, net};
-use dsync_tests::wire::raise_open_file_limit;
+use dsync_harness::process::resp::frame;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Access, Cluster, Plan, net};
+use dsync_harness::wire::raise_open_file_limit;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

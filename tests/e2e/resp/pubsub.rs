@@ -3,10 +3,10 @@
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::machines::wait_until_all_roles_serve;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::machines::wait_until_all_roles_serve;
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::{Access, Cluster, Plan, dsctl};
 use tempfile::TempDir;
 
 use super::connect;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Redis, RedisPlan};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::{Resp, frame};
+use dsync_harness::process::{Redis, RedisPlan};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

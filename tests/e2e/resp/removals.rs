@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::{Resp, frame};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::{Resp, frame};
 use futures::future::join_all;
 use rustix::process::Signal;
 use tokio::time::timeout;

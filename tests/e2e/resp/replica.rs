@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::resp::frame;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::resp::frame;
 use rustix::process::Signal;
 use tokio::time::timeout;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use dsd::raft::EngineOptions;
 use dsd::raft::storage::fs::{Fs, SimFs};
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::local::{Local, wait_until};
-use dsync_tests::process::resp::Resp;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::local::{Local, wait_until};
+use dsync_harness::process::resp::Resp;
 use rustix::process::Signal;
 
 use super::connect;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Node, machines};
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Node, machines};
 
 /// The number of keys, which is enough for four `SCAN` pages with a small `COUNT`.
 const KEYS: usize = 3_100;

@@ -3,9 +3,9 @@
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::Resp;
-use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::resp::Resp;
+use dsync_harness::process::{Access, Cluster, Plan, dsctl};
 use futures::future::join_all;
 use tempfile::TempDir;
 

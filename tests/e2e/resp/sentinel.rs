@@ -1,7 +1,7 @@
 //! Sentinel emulation: each node reports itself as the master for as long as it can serve.
 
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::node::http_get;
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::node::http_get;
 
 use super::connect;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsd::telemetry::wall_ms;
-use dsync_tests::cache::nodes::Nodes;
+use dsync_harness::cache::nodes::Nodes;
 
 use super::connect;
 

@@ -7,10 +7,10 @@ use dsync_core::cache::op::Action;
 use dsync_core::lock::{Command, Request, RequestKey, SessionId};
 use dsync_core::node::Role;
 use dsync_core::queue::{self, Backoff, NewJob};
-use dsync_tests::cache::test_client::{set, set_with_ttl};
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::load::holdings::name;
-use dsync_tests::wire::{frame, request_frame};
+use dsync_harness::cache::test_client::{set, set_with_ttl};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::load::holdings::name;
+use dsync_harness::wire::{frame, request_frame};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

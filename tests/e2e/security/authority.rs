@@ -11,9 +11,9 @@ use dsync::secure::{ClusterSecret, Fingerprint};
 use dsync_core::access::Right;
 use dsync_core::config::{Secret, Security as Given, TlsFiles};
 use dsync_core::node::Role;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl, machines};
+use dsync_harness::process::node::Node;
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl, machines};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType,
     date_time_ymd,

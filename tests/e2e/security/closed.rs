@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dsync::secure::{ClusterSecret, Token};
 use dsync_core::access::Right;
-use dsync_tests::process::node::{Node, http_get};
-use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::{Access, Cluster, Plan, dsctl};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -168,7 +168,7 @@ async fn the_tokens_file_stays_world_readable_with_any_umask() {
     for name in ["first", "second"] {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", r#"umask 077; exec "$0" token create "$1" --role reader --file "$2""#]);
-        shell.arg(dsync_tests::process::binaries::dsctl()).arg(name).arg(&file).env_clear();
+        shell.arg(dsync_harness::process::binaries::dsctl()).arg(name).arg(&file).env_clear();
         dsctl::run_command(shell).await.expect(0);
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o644, "after the {name} token");
     }

@@ -10,11 +10,11 @@ use dsync::secure::{ClusterSecret, Token};
 use dsync_core::access::{ClusterTokens, Right, TokenList};
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::local::wait_until;
-use dsync_tests::process::machines::{self, wait_until_all_roles_serve};
-use dsync_tests::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::local::wait_until;
+use dsync_harness::process::machines::{self, wait_until_all_roles_serve};
+use dsync_harness::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl};
 
 const SECRET: ClusterSecret = ClusterSecret::new([5; 32]);
 

@@ -6,11 +6,11 @@ use dsync::NodeConnection;
 use dsync::api::{AdminReply, AdminRequest, LockReply, LockRequest, LogLevel, RequestHeader};
 use dsync::preamble::Plane;
 use dsync_core::lock::{Command, Outcome, Request, RequestKey};
-use dsync_tests::load::holdings::name;
-use dsync_tests::process::node::{Node, http_get};
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::{
+use dsync_harness::load::holdings::name;
+use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Cluster, Plan};
+use dsync_harness::wire::{
     Raw, net, open_idle_connections, raise_open_file_limit, test_client_hello,
 };
 use futures::future::join_all;

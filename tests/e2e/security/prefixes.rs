@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync_tests::process::machines;
-use dsync_tests::process::web::Web;
+use dsync_harness::process::machines;
+use dsync_harness::process::web::Web;
 
 use super::cluster_tokens::{create_admin_token, enable_cluster_secret};
 use crate::raft::memory::fill_backlog;

@@ -1,6 +1,6 @@
 //! Rotates the cluster secret with the commands from docs/operate/secrets.md while clients run.
 //!
-//! `tests/tests/docker_secrets.rs` does the same in containers.
+//! `tests/containers/secrets.rs` does the same in containers.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,11 +11,11 @@ use std::time::Duration;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::node::{Node, http_get};
-use dsync_tests::process::ports::Ports;
-use dsync_tests::process::steps::{Steps, assert_only_new_secret_works};
-use dsync_tests::process::unit::Unit;
-use dsync_tests::process::{Access, Cluster, Redis, RedisPlan, binaries, dsctl};
+use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::ports::Ports;
+use dsync_harness::process::steps::{Steps, assert_only_new_secret_works};
+use dsync_harness::process::unit::Unit;
+use dsync_harness::process::{Access, Cluster, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use dsync::Client;
 use dsync::lock::{Acquire, Session, SessionOptions};
 use dsync::queue::{Job, Producer};
 use dsync_core::node::Role;
-use dsync_tests::cache::CacheTestClient;
-use dsync_tests::process::Cluster;
+use dsync_harness::cache::CacheTestClient;
+use dsync_harness::process::Cluster;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,7 @@ impl WellBehavedClients {
             let name = if anew { "new" } else { "old" };
             let endpoints: Vec<String> =
                 cluster.nodes.iter().map(|node| node.listen.clone()).collect();
-            let dial = move || dsync_tests::process::cluster::client_of(endpoints.clone(), name);
+            let dial = move || dsync_harness::process::cluster::client_of(endpoints.clone(), name);
             tokio::spawn(async move {
                 let mut client = dial();
                 let mut took = Vec::new();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync_tests::cache::fifo::{Event, Operation, violations};
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::load::cache::resp_load::{Failure, RespClient};
+use dsync_harness::cache::fifo::{Event, Operation, violations};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::load::cache::resp_load::{Failure, RespClient};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

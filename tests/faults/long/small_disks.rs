@@ -9,16 +9,15 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::load::jobs::{Load, Mix};
-use dsync_tests::process::{Cluster, Plan};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::load::jobs::{Load, Mix};
+use dsync_harness::process::{Cluster, Plan, test_name};
 use tokio::time::{Instant, sleep};
 
 /// An environment variable that is set once the test runs in a mount namespace, where it may mount
 /// its own disks.
 const INSIDE: &str = "DSYNC_TEST_SMALL_DISKS";
-const NAME: &str = "nodes_killed_while_they_write_snapshots_lose_no_job";
 /// Number of kills to aim for, within the time limit `WITHIN`.
 const KILLS: usize = 6;
 const WITHIN: Duration = Duration::from_secs(60);
@@ -84,8 +83,11 @@ async fn nodes_killed_while_they_write_snapshots_lose_no_job() {
     if std::env::var_os(INSIDE).is_none() {
         let mut inside = Command::new("unshare");
         inside.args(["--mount", "--map-root-user"]).arg(std::env::current_exe().unwrap());
-        let output =
-            inside.args([NAME, "--exact", "--nocapture"]).env(INSIDE, "1").output().unwrap();
+        let output = inside
+            .args([&test_name(), "--exact", "--nocapture"])
+            .env(INSIDE, "1")
+            .output()
+            .unwrap();
         let said = [output.stdout, output.stderr].concat();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
         println!("{}", String::from_utf8_lossy(&said));

@@ -1,5 +1,4 @@
-//! The shared harness of the integration tests: real processes, a simulated network, and history
-//! checkers.
+//! What the test programs share: clusters of real processes, workloads, and history checkers.
 #![recursion_limit = "256"]
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for one variant")]
 
@@ -8,12 +7,11 @@ pub mod fuzz;
 pub mod history;
 pub mod jobs;
 // All load generators live in `tests/load`.
-#[path = "../load/workloads/mod.rs"]
+#[path = "../../load/workloads/mod.rs"]
 pub mod load;
 pub mod process;
 pub mod queue;
 pub mod released;
-pub mod sim;
 pub mod source;
 pub mod timeouts;
 pub mod wire;

@@ -19,7 +19,8 @@ pub struct Source {
 
 /// Returns the workspace's root folder.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace").to_owned()
+    let harness = Path::new(env!("CARGO_MANIFEST_DIR"));
+    harness.ancestors().nth(2).expect("tests/harness is in the workspace").to_owned()
 }
 
 /// Reads every `.rs` file of the workspace's crates, sorted by path.

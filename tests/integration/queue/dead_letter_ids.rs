@@ -7,9 +7,9 @@ use dsync_core::queue::{
     Command, DEDUP_MS, History, ID_MAX, IfExists, JobId, JobLookup, JobResult, Limits, NewJob,
     Outcome, Overflow, Pushed, Query, QueryResult, Receipt, Settled, State,
 };
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::promises::{InMachine, InRedis, Store};
 
 macro_rules! on_both_stores {
     ($($scenario:ident),* $(,)?) => {$(

@@ -7,10 +7,10 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
 use dsync_core::raft::LogPosition;
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job};
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 

@@ -4,10 +4,10 @@ use dsync_core::compat::format::Format;
 use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::promises::{InMachine, InRedis, Store};
 use dsync_ops::human::millis;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::promises::{InMachine, InRedis, Store};
 
 #[tokio::test]
 async fn a_late_copy_of_a_push_does_not_bring_back_a_purged_job() {

@@ -14,9 +14,9 @@ use dsync::{CallOptions, Client};
 use dsync_core::config::LimitsConfig;
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_tests::jobs::stats;
-use dsync_tests::process::cluster::{ELECTION_PATIENCE, client_of};
-use dsync_tests::process::ports::Ports;
+use dsync_harness::jobs::stats;
+use dsync_harness::process::cluster::{ELECTION_PATIENCE, client_of};
+use dsync_harness::process::ports::Ports;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use dsync_core::compat::format::Format;
 use dsync_core::limits::tunable_limit::override_limits_from_seed;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::promises::memory::check_recovery;
-use dsync_tests::queue::promises::neighbours::check_neighbours;
-use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::promises::memory::check_recovery;
+use dsync_harness::queue::promises::neighbours::check_neighbours;
+use dsync_harness::queue::promises::{Broken, InMachine, InRedis, Promise, history};
 
 /// Returns the seeds to run. `DSYNC_QUEUE_SEEDS` overrides their `usual` number.
 fn seeds(usual: u64) -> std::ops::Range<u64> {

@@ -9,11 +9,11 @@ use dsync_core::queue::{
     Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult, Receipt, Settings,
     SettingsChange, Trim,
 };
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{convert_redis_value, evalsha};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
+use dsync_harness::queue::scripts::{convert_redis_value, evalsha};
 
 struct Store {
     _server: Redis,

@@ -5,9 +5,9 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{MEMBERS, encode_heartbeat};
 use dsync_core::queue::{Command, Query};
 use dsync_core::redis::fence::UNFENCED;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{evalsha, fence_all};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
+use dsync_harness::queue::scripts::{evalsha, fence_all};
 
 /// Asserts that each queue script fails with `message` on a store of `format`, and writes nothing.
 async fn assert_scripts_refuse(format: Format, message: &str) {

@@ -7,9 +7,9 @@ use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
     Command, DEFAULT_ATTEMPTS, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,
 };
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::differential::STATES;
-use dsync_tests::queue::{Differential, Random, Scripts};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::differential::STATES;
+use dsync_harness::queue::{Differential, Random, Scripts};
 
 /// Default number of histories. `DSYNC_QUEUE_SEEDS` overrides it.
 const SEEDS: u64 = 240;

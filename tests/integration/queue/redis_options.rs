@@ -7,8 +7,8 @@ use dsync_core::queue::{
     Command, Delivery, FENCES_MAX, Fence, IfExists, JobId, JobLookup, JobResult, NewJob, Outcome,
     Pushed, Query, QueryResult, Settings, State, partition_of,
 };
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 

@@ -6,8 +6,8 @@ use dsync_core::queue::{
     Backoff, Command, JobId, Limits, NewJob, Outcome, Overflow, PAYLOAD_MAX, Popped, Pushed, Query,
     QueryResult, Receipt, Settled, Stats,
 };
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::{Differential, Scripts};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::{Differential, Scripts};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 /// Maximum Redis memory for a ready job with a payload of 200 bytes.

@@ -11,12 +11,12 @@ use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow, PAYLOAD_MAX,
     Pushed, Query, QueryResult, Receipt, State, partition_of,
 };
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::process::meter::{check, instrument_script};
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{convert_redis_value, evalsha};
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::process::meter::{check, instrument_script};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Scripts;
+use dsync_harness::queue::scripts::{convert_redis_value, evalsha};
 
 const LEASE_MS: u64 = 10_000;
 /// Number of large jobs in a test. Together they are several times the size that one call may move.

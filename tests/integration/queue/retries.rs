@@ -6,10 +6,10 @@ use dsync_core::queue::{
     Command, Delivery, JobChange, JobId, JobView, NewJob, Outcome, Query, QueryResult, Settings,
     Settled,
 };
+use dsync_harness::jobs::test_client::{ids, receipts};
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::{Differential, Scripts};
 use dsync_ops::queue::blank_job;
-use dsync_tests::jobs::test_client::{ids, receipts};
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::{Differential, Scripts};
 
 const LEASE_MS: u64 = 30_000;
 const HOUR_MS: u64 = 3_600_000;

@@ -5,9 +5,9 @@ use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, NewJob, Outcome, Query, QueryResult, Settings};
 use dsync_core::work::{Activity, Obstacle, explain_queue};
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::promises::{InMachine, InRedis, Store};
 
 const START_MS: u64 = 1_700_000_000_000;
 const MINUTE: u64 = 60_000;

@@ -7,10 +7,10 @@ use dsync_core::queue::redis::COMMANDS;
 use dsync_core::queue::{
     Command, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings, State,
 };
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::Random;
-use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::process::{Redis, RedisPlan};
+use dsync_harness::queue::Random;
+use dsync_harness::queue::promises::{InMachine, InRedis, Store};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 

@@ -170,7 +170,7 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    let name = "log_damage::a_full_disk_stops_the_store_and_loses_nothing";
+    let name = dsync_harness::process::test_name();
     let script =
         format!(r#"mount -t tmpfs -o size=256k none "$1" && exec "$2" {name} --exact --nocapture"#);
     let mut child = Command::new("unshare");

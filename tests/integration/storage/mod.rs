@@ -1,11 +1,9 @@
-//! Tests of a single node: its configuration, its log on real files, and its health check.
+//! The Raft log on real files.
 
 mod full_disk;
-mod healthcheck;
 mod log_damage;
 mod log_suite;
 
 mod basic {
-    mod config;
     mod log_kill;
 }

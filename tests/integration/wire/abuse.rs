@@ -15,8 +15,8 @@ use dsync::net::{Listener, Network, Stream, TcpNetwork};
 use dsync::preamble::Plane;
 use dsync_core::config::LimitsConfig;
 use dsync_core::lock::RequestKey;
-use dsync_tests::timeouts::assert_within;
-use dsync_tests::wire::{
+use dsync_harness::timeouts::assert_within;
+use dsync_harness::wire::{
     Counting, Raw, TestServer, frame, name, net, raise_open_file_limit, request_frame,
     test_client_hello,
 };

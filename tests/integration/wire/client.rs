@@ -16,7 +16,7 @@ use dsync::{CallOptions, Client, ClientConfig, NodeConnection};
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::wire::{TestServer, frame, name, net, spawn_canned_server, test_client_hello};
+use dsync_harness::wire::{TestServer, frame, name, net, spawn_canned_server, test_client_hello};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LONG: Duration = Duration::from_secs(60);

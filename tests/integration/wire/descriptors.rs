@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::NodeConnection;
 use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync::preamble::Plane;
-use dsync_tests::wire::{Raw, TestServer, net, test_client_hello};
+use dsync_harness::wire::{Raw, TestServer, net, test_client_hello};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const LONG: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use dsync::preamble::Plane;
 use dsync_core::protocol::error::Cause;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::Command;
-use dsync_tests::wire::{TestServer, net, test_client_hello};
+use dsync_harness::wire::{TestServer, net, test_client_hello};
 use tokio::time::Instant;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -13,7 +13,7 @@ use dsync::{CallError, NodeConnection, PeerConnection};
 use dsync_core::lock::RequestKey;
 use dsync_core::node::ClusterId;
 use dsync_core::{Code, Effect};
-use dsync_tests::wire::{Raw, TestServer, frame, name, net, request_frame, test_client_hello};
+use dsync_harness::wire::{Raw, TestServer, frame, name, net, request_frame, test_client_hello};
 
 /// A timeout that only a failing test reaches.
 const LONG: Duration = Duration::from_secs(60);

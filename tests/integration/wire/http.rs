@@ -10,8 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsd::server::Limits;
 use dsync::net::{Listener, Network, Stream, TcpNetwork};
-use dsync_tests::process::web::{Web, ask};
-use dsync_tests::wire::{Locks, Service, TestServer};
+use dsync_harness::process::web::{Web, ask};
+use dsync_harness::wire::{Locks, Service, TestServer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A listener whose first connection fails on every write, as if the client had disconnected.

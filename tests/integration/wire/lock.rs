@@ -9,7 +9,7 @@ use dsync::lock::{Acquire, LockError, Mode, Session, SessionOptions};
 use dsync::net::{Net, Network, TcpNetwork};
 use dsync::{Client, ClientConfig};
 use dsync_core::lock::{Command, RequestKey};
-use dsync_tests::wire::{Locks, Service, Shifted, TestServer, net};
+use dsync_harness::wire::{Locks, Service, Shifted, TestServer, net};
 use tokio::runtime::Runtime;
 
 const LONG: Duration = Duration::from_secs(60);

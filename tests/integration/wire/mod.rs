@@ -1,12 +1,9 @@
-//! Tests of the wire protocol: framing, handshakes, limits, and encodings that must not change.
+//! The wire protocol and the client library over real sockets: framing, handshakes and limits.
 
 mod abuse;
-mod basic;
 mod client;
 mod descriptors;
 mod expiry;
 mod frames;
 mod http;
 mod lock;
-mod old_jobs;
-mod once;

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::load::admin_latency::{LatencyRig, WriteLatencies};
+use dsync_harness::load::admin_latency::{LatencyRig, WriteLatencies};
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {

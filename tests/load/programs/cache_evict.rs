@@ -5,8 +5,8 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dsync::cache::{CacheClient, Set};
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::{Redis, RedisPlan};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::{Redis, RedisPlan};
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -10,8 +10,8 @@ use dsync_core::cache::stream::{
 };
 use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::Reply;
-use dsync_tests::variants;
-use dsync_tests::wire::golden::golden;
+use dsync_harness::variants;
+use dsync_harness::wire::golden::golden;
 
 use super::{key, name, op, scope, value};
 

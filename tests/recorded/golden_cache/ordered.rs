@@ -8,8 +8,8 @@ use dsync_core::migrate::cache::ordered::{
     BatchResult, End, IfTtl, Late, Request, SetReply, Step, StepResult, Transaction, When, Write,
     WriteBatch, WriteResult,
 };
-use dsync_tests::variants;
-use dsync_tests::wire::golden::golden;
+use dsync_harness::variants;
+use dsync_harness::wire::golden::golden;
 
 use super::{key, name, op, scope, value};
 

@@ -1,8 +1,8 @@
 //! Simulates cache nodes with many seeds. The history of each key must be linearizable, and the
 //! nodes must converge after faults.
 
-use dsync_tests::load::cache::Mix;
-use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
+use dsync_harness::load::cache::Mix;
+use dsync_sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
 use super::{
     MEMBERSHIP_SEEDS, assert_members_changed, founding_for, init_logging, report_to_parent,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_tests::sim::measure_cache_over_cut_link;
+use dsync_sim::measure_cache_over_cut_link;
 
 use super::{env_number, init_logging, report_to_parent, run_in_subprocess, seed_count};
 

@@ -1,6 +1,6 @@
 //! Three nodes with all roles, under faults that last for the whole run.
 
-use dsync_tests::sim::{Scenario, run_deployment};
+use dsync_sim::{Scenario, run_deployment};
 
 use super::{env_number, init_logging, report_to_parent, run_in_subprocess, seed_count};
 

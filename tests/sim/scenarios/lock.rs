@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use dsync_tests::history::Report;
-use dsync_tests::process::clock;
-use dsync_tests::sim::{CheckCounts, Run, Setup, run};
+use dsync_harness::history::Report;
+use dsync_harness::process::clock;
+use dsync_sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
 use super::{

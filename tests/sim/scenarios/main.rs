@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use dsync_tests::sim::Founding;
+use dsync_sim::Founding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

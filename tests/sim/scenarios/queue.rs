@@ -1,7 +1,7 @@
 //! Simulates queue nodes. Whatever the faults, no job is lost, leased twice at the same time, or
 //! run after it was acknowledged.
 
-use dsync_tests::sim::{QueueRun, run_late_copies, run_queue};
+use dsync_sim::{QueueRun, run_late_copies, run_queue};
 
 use super::{
     MEMBERSHIP_SEEDS, assert_members_changed, founding_for, init_logging, report_to_parent,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_tests::sim::{WAY_BACK_KINDS, measure_recovery_time};
+use dsync_sim::{WAY_BACK_KINDS, measure_recovery_time};
 
 use super::{init_logging, report_to_parent, run_in_subprocess, seed_count};
 

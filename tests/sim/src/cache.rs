@@ -29,9 +29,9 @@ use super::faults::{
 use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, spawn_clients};
 use super::invariants::ask_and_compare;
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
-use crate::cache::journal::{Journal, Summary};
-use crate::cache::test_client::{CacheTestClient, set, text};
-use crate::load::cache::{Mix, Work, read_at_one_node, read_observation, work};
+use dsync_harness::cache::journal::{Journal, Summary};
+use dsync_harness::cache::test_client::{CacheTestClient, set, text};
+use dsync_harness::load::cache::{Mix, Work, read_at_one_node, read_observation, work};
 
 /// The request timeout of read-only clients. A node that has the key locally answers sooner.
 const READ_ONLY_TIMEOUT: Duration = Duration::from_millis(120);

@@ -20,8 +20,8 @@ use super::faults::{Fault, links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, spawn_clients};
 use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
-use crate::history::{History, Recorder, SharedHistory, Us};
-use crate::load::{Mix, wait_for_no_leftovers, work};
+use dsync_harness::history::{History, Recorder, SharedHistory, Us};
+use dsync_harness::load::{Mix, wait_for_no_leftovers, work};
 
 /// The time allowed for electing a leader after a fault has ended.
 const RECOVERY: Us = 5_000_000;

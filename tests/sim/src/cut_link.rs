@@ -13,7 +13,7 @@ use turmoil::Sim;
 
 use super::faults::Fault;
 use super::hosts::{CLIENTS, Hosts, NodeSettings, ask_all, node_name, simulation};
-use crate::cache::test_client::CacheTestClient;
+use dsync_harness::cache::test_client::CacheTestClient;
 
 const NODES: usize = 3;
 const ROUNDS: u32 = 30;

@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 
 use super::QueueRun;
 use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation};
-use crate::jobs::test_client::job;
-use crate::jobs::{Findings, Journal, QueueTestClient};
-use crate::wire::test_client_hello;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::jobs::{Findings, Journal, QueueTestClient};
+use dsync_harness::wire::test_client_hello;
 
 const NODES: usize = 3;
 /// The lengths of a freeze, from one that requests outlast to one that no stored reply does.

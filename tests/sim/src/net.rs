@@ -305,7 +305,7 @@ impl AsyncWrite for Traced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::user_timeout::USER_TIMEOUT;
+    use crate::user_timeout::USER_TIMEOUT;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Returns a simulation with an echo server, and the network for its client.

@@ -22,9 +22,9 @@ use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation};
 use super::invariants::ask_and_compare;
 use super::members::{Changes, Founding, MEMBERS, add_outsiders, members_schedule};
 use super::queue_groups::check_groups;
-use crate::jobs::test_client::job;
-use crate::jobs::{Findings, QueueTestClient};
-use crate::load::jobs::{Load, Mix};
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::jobs::{Findings, QueueTestClient};
+use dsync_harness::load::jobs::{Load, Mix};
 
 /// Number of nodes.
 const NODES: usize = 3;

@@ -11,7 +11,7 @@ use dsync::queue::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::jobs::{QueueTestClient, drain};
+use dsync_harness::jobs::{QueueTestClient, drain};
 
 const QUEUE: &str = "groups";
 /// The id, and the group, of the job that is replaced again and again.

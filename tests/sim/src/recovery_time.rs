@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::faults::{Fault, Names};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, ask_all, node_name, simulation, spawn_clients};
-use crate::load::holdings::name;
+use dsync_harness::load::holdings::name;
 
 /// Number of fault scenarios. The seed modulo this number selects one.
 pub const WAY_BACK_KINDS: u64 = 6;

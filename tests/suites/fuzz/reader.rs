@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use dsync_tests::fuzz::{Meter, TARGETS, Target};
+use dsync_harness::fuzz::{Meter, TARGETS, Target};
 
 #[global_allocator]
 static MEMORY: Meter = Meter;

@@ -1,4 +1,4 @@
-"""The page in a real browser, against real nodes. tests/tests/process/http/page.rs runs each class."""
+"""The page in a real browser, against real nodes. tests/e2e/http/page.rs runs each class."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""boto3 for the nodes in SQS_NODES, which tests/tests/process/http/sqs.rs has started."""
+"""boto3 for the nodes in SQS_NODES, which tests/e2e/http/sqs.rs has started."""
 
 import os
 import uuid

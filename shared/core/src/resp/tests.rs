@@ -1,4 +1,4 @@
-//! Tests of the Redis protocol that need no node. `tests/tests/resp` compares the commands with a
+//! Tests of the Redis protocol that need no node. `tests/e2e/resp` compares the commands with a
 //! real Redis.
 
 use proptest::prelude::*;

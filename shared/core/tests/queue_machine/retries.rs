@@ -1,4 +1,4 @@
-//! Tests what snapshots and old logs keep of the rules for retries. `tests/tests/queue/retries.rs`
+//! Tests what snapshots and old logs keep of the rules for retries. `tests/integration/queue/retries.rs`
 //! tests the rules themselves, on both stores.
 
 use crate::api::compat::format::Format;

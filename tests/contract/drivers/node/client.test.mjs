@@ -7,7 +7,7 @@ import process from "node:process";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { Client, DsyncError } from "../../../../../examples/node/dsync.mjs";
+import { Client, DsyncError } from "../../../../examples/node/dsync.mjs";
 
 const nodes = (process.env.NODES ?? "").split(",");
 const client = new Client({ nodes });

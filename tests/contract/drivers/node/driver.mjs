@@ -4,7 +4,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
-import { Client, DsyncError, JobsFailedError } from "../../../../../examples/node/dsync.mjs";
+import { Client, DsyncError, JobsFailedError } from "../../../../examples/node/dsync.mjs";
 
 const { NODES = "", OWNER, TIMEOUT, DSCTL_TOKEN } = process.env;
 const timeout = TIMEOUT ? seconds(TIMEOUT) : undefined;
@@ -137,7 +137,7 @@ async function reuse(kind, name) {
 
 /**
  * It is not `async`, so that a crash is thrown before any promise exists.
- * @type {import("../../../../../examples/node/dsync.mjs").Handler}
+ * @type {import("../../../../examples/node/dsync.mjs").Handler}
  */
 function handle(job, signal) {
   console.log("started");

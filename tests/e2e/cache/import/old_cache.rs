@@ -1,6 +1,6 @@
 //! Writes a cache into Redis in the layout of format 6, with more keys than the recordings have.
 
-use dsync_tests::process::Redis;
+use dsync_harness::process::Redis;
 
 const PREFIX: &str = "dsync:{dsync-cache}:";
 /// The version counter, which is above the version of every key.

@@ -5,10 +5,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::node::http_get;
-use dsync_tests::process::shape::{self, Is};
-use dsync_tests::process::{Cluster, Plan, Run, dsctl};
+use dsync_harness::cache::nodes::Nodes;
+use dsync_harness::process::node::http_get;
+use dsync_harness::process::shape::{self, Is};
+use dsync_harness::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 use tokio::time::sleep;
 

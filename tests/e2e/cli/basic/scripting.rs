@@ -1,7 +1,7 @@
 //! `dsctl` against a real cluster: the documents that scripts read and the exit codes they act on.
 
-use dsync_tests::process::shape::{self, Is};
-use dsync_tests::process::{Cluster, Plan, dsctl};
+use dsync_harness::process::shape::{self, Is};
+use dsync_harness::process::{Cluster, Plan, dsctl};
 use serde_json::Value;
 
 fn text_field(document: &Value, path: &str) -> String {

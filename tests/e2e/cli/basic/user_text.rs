@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
+use dsync_harness::process::{Cluster, Plan, binaries, dsctl};
 
 const TEXT: &str = "a\nforged: \u{9b}2J\u{202e}";
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::Cluster;
+use dsync_harness::process::Cluster;
 use rustix::process::Signal;
 
 use super::{

@@ -15,8 +15,8 @@ use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest, QueueRequest};
 use dsync_core::node::Role;
 use dsync_core::queue::Query;
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_harness::process::doctor::Diagnosis;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::time::{Instant, sleep};
 
 /// How long the doctor may take to diagnose a fault.

@@ -1,8 +1,8 @@
 //! Provokes each kind of Redis error on a real server, and checks the doctor's diagnosis.
 
 use dsync_core::node::Role;
-use dsync_tests::process::Redis;
-use dsync_tests::process::ports::Ports;
+use dsync_harness::process::Redis;
+use dsync_harness::process::ports::Ports;
 
 use super::{
     assert_no_failures, check_root_cause, prepare_nodes, redis, sample_cases, start_until_healthy,

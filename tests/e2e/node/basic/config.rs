@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 
 use dsd::app::config::parse_file;
 use dsync_core::config::{Flag, Inputs, Key, NodeConfig, resolve};
-use dsync_tests::process::binaries;
+use dsync_harness::process::binaries;
 use proptest::prelude::*;
 
 /// Returns a command that runs `dsd` in `dir`, with an empty environment.
@@ -284,7 +284,7 @@ fn an_unwritable_data_dir_is_named_in_the_error() {
 }
 
 fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    dsync_harness::source::root()
 }
 
 /// Returns the configurations of the nine node files that ship with dsync.

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use dsync_core::node::Role;
-use dsync_tests::process::shape::{self, Is};
-use dsync_tests::process::{Cluster, Plan, Run, dsctl};
+use dsync_harness::process::shape::{self, Is};
+use dsync_harness::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 
 async fn start() -> Cluster {

@@ -6,12 +6,12 @@ use dsync::queue::{
     Delivered, Failure, Finished, IfExists, JobLookup, QueueError, State, StopReason,
 };
 use dsync_core::queue::PAYLOAD_MAX;
-use dsync_tests::process::web::ask;
+use dsync_harness::process::web::ask;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cluster::{Deployment, LONG, NONE, SOON};
-use crate::library::{Library, consumer, job, short_lease_options};
+use super::cluster::{Deployment, LONG, NONE, SOON};
+use super::library::{Library, consumer, job, short_lease_options};
 
 pub(crate) async fn waiting_jobs_can_be_cancelled_and_rescheduled(place: &Deployment) {
     let it = Library::for_deployment(place);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::jobs::{QueueTestClient, ring};
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::jobs::{QueueTestClient, ring};
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 
 /// A lease or delay that never expires during a test.
 pub(crate) const LONG: Duration = Duration::from_secs(600);

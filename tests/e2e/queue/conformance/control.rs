@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use dsync::queue::{Queue, Settings};
 use dsync_core::queue::{Command, JobId, Limits, Pushed, Receipt, Settled, State};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job};
-use dsync_tests::process::web::{ask, ask_with};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job};
+use dsync_harness::process::web::{ask, ask_with};
+use dsync_harness::timeouts::assert_within;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 pub(crate) async fn a_paused_queue_delivers_nothing_until_it_is_resumed(place: &Deployment) {
     let [one, two, three] = place.clients();
@@ -98,7 +98,7 @@ pub(crate) async fn queues_stay_available_when_a_node_is_killed(place: &Deployme
         hand(0, name).create([job("a", "")]).await;
     }
     let pid = place.cluster.nodes[0].pid().expect("it runs");
-    dsync_tests::process::node::send(pid, rustix::process::Signal::KILL);
+    dsync_harness::process::node::send(pid, rustix::process::Signal::KILL);
     let begun = Instant::now();
     let use_it = |name: &str| {
         let one = hand(1, name);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use dsync_tests::process::Run;
+use dsync_harness::process::Run;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use crate::cluster::{Deployment, SOON};
-use crate::library::{Library, job};
+use super::cluster::{Deployment, SOON};
+use super::library::{Library, job};
 
 /// Creates dead letters with these numbers as ids. Each has the error `ERROR NUMBER`.
 async fn add_dead_letters(it: &Library, numbers: std::ops::Range<u32>, kind: &str, error: &str) {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use dsync_core::queue::{
     Backoff, Command, JobId, NewJob, Pushed, Receipt, Settled, State, backoff_ms,
 };
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{ids, job};
-use dsync_tests::process::node::http_get;
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{ids, job};
+use dsync_harness::process::node::http_get;
+use dsync_harness::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// The first retry uses the delay given in the nack. Later ones use the job's exponential backoff.
 pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place: &Deployment) {

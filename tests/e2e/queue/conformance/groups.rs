@@ -10,8 +10,8 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::sync::Barrier;
 
-use crate::cluster::{Deployment, LONG, NONE};
-use crate::library::{Library, consumer, job};
+use super::cluster::{Deployment, LONG, NONE};
+use super::library::{Library, consumer, job};
 
 async fn library_with_group_limit(place: &Deployment, max_per_group: u32) -> Library {
     let it = Library::for_deployment(place);

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::queue::{Command, JobId, Limits, NewJob, PAYLOAD_MAX, Pushed, Settled, State};
-use dsync_tests::jobs::test_client::{ids, job, receipts};
+use dsync_harness::jobs::test_client::{ids, job, receipts};
 use futures::future::join_all;
 
-use crate::cluster::{Deployment, LONG, NONE};
+use super::cluster::{Deployment, LONG, NONE};
 
 const fn duplicate(state: State) -> Pushed {
     Pushed::Duplicate { state }

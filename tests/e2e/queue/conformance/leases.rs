@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled, State};
-use dsync_tests::jobs::test_client::{QueueTestClient, ids, job, receipts};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::test_client::{QueueTestClient, ids, job, receipts};
+use dsync_harness::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// A consumer that dies loses its job when the lease expires, and its receipt becomes stale.
 pub(crate) async fn a_dead_consumers_job_is_redelivered_when_its_lease_expires(place: &Deployment) {

@@ -6,7 +6,7 @@ use dsync::queue::{
     Consumer, ConsumerOptions, Job, JobDetails, JobGuard, JobLookup, Producer, Queue, Status,
 };
 
-use crate::cluster::{Deployment, NONE, SOON};
+use super::cluster::{Deployment, NONE, SOON};
 
 pub(crate) struct Library {
     pub(crate) producer: Producer,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Limits, NewJob, Overflow, Pushed, Settled, State};
-use dsync_tests::jobs::test_client::{QueueTestClient, job};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::test_client::{QueueTestClient, job};
+use dsync_harness::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 pub(crate) async fn a_full_queue_refuses_new_jobs(place: &Deployment) {
     let [one, two, three] = place.clients();

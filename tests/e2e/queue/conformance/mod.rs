@@ -24,8 +24,8 @@ macro_rules! suite {
         mod on_redis {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::cluster::Deployment::on_redis(stringify!($scenario)).await;
-                crate::$file::$scenario(&place).await;
+                let place = crate::queue::conformance::cluster::Deployment::on_redis(stringify!($scenario)).await;
+                crate::queue::conformance::$file::$scenario(&place).await;
                 place.audit_queue().await;
             })*)*
         }
@@ -33,8 +33,8 @@ macro_rules! suite {
         mod on_raft {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::cluster::Deployment::on_raft(stringify!($scenario)).await;
-                crate::$file::$scenario(&place).await;
+                let place = crate::queue::conformance::cluster::Deployment::on_raft(stringify!($scenario)).await;
+                crate::queue::conformance::$file::$scenario(&place).await;
                 place.audit_queue().await;
             })*)*
         }

@@ -10,8 +10,8 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, Limits, NewJob, Pushed, Query, QueryResult, Settled};
 use dsync_core::schedule::{Missed, Schedule, ScheduleChange, ScheduleRequest, Timing};
 
-use crate::cluster::{Deployment, LONG, NONE, SOON};
-use crate::library::{Library, job};
+use super::cluster::{Deployment, LONG, NONE, SOON};
+use super::library::{Library, job};
 
 pub(crate) async fn if_exists_decides_what_a_push_with_an_existing_id_does(place: &Deployment) {
     let it = Library::for_deployment(place);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::queue::{BATCH_MAX, Command, NewJob, Settled, State};
-use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::test_client::{ids, job, receipts};
+use dsync_harness::timeouts::assert_within;
 use tokio::time::Instant;
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// Jobs are delivered by priority and then in push order, whichever node took the push. A nacked
 /// job goes first within its priority.

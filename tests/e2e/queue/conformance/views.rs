@@ -4,9 +4,9 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobId, NewJob, PEEK_BYTES, Query, QueryResult, Receipt, Settled, State,
 };
-use dsync_tests::jobs::test_client::job;
+use dsync_harness::jobs::test_client::job;
 
-use crate::cluster::{Deployment, LONG, NONE};
+use super::cluster::{Deployment, LONG, NONE};
 
 pub(crate) async fn peek_and_show_return_the_stored_jobs(place: &Deployment) {
     let [one, two, three] = place.clients();

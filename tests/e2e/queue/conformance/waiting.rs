@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Settled;
-use dsync_tests::jobs::test_client::job;
-use dsync_tests::jobs::{QueueTestClient, wait_for_pops};
-use dsync_tests::process::local::wait_until;
-use dsync_tests::timeouts::assert_within;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::jobs::{QueueTestClient, wait_for_pops};
+use dsync_harness::process::local::wait_until;
+use dsync_harness::timeouts::assert_within;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
+use super::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// Time allowed for a pop to reach its node and start waiting.
 const ENQUEUE_TIME: Duration = Duration::from_millis(500);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Command;
-use dsync_tests::jobs::test_client::job;
+use dsync_harness::jobs::test_client::job;
 
-use crate::cluster::{Deployment, NONE, SOON};
+use super::cluster::{Deployment, NONE, SOON};
 
 fn consumer(place: &Deployment, queues: &[(&str, u32)]) -> Consumer {
     Consumer::weighted(place.at(2).client(), queues, ConsumerOptions::new("tester")).unwrap()

@@ -8,8 +8,8 @@ use dsync_core::Code;
 use futures::future::join_all;
 use tokio::sync::{Notify, mpsc};
 
-use crate::cluster::{Deployment, LONG, SOON};
-use crate::library::{Library, consumer, job};
+use super::cluster::{Deployment, LONG, SOON};
+use super::library::{Library, consumer, job};
 
 pub(crate) async fn concurrent_pushes_each_get_their_own_result(place: &Deployment) {
     let it = Library::for_deployment(place);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync_core::queue::{Command, JobId, JobResult, NewJob};
 use dsync_core::{Code, Fault};
-use dsync_tests::jobs::QueueTestClient;
-use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::Cluster;
+use dsync_harness::jobs::QueueTestClient;
+use dsync_harness::jobs::test_client::{job, receipts};
+use dsync_harness::process::Cluster;
 
 use super::{LEASE, start_raft, start_redis};
 use crate::raft::memory::fill_backlog;

@@ -10,7 +10,7 @@ use self::format::{Line, job_line};
 
 /// The export format of `dsctl`, included by path because `dsctl` is not a library. The file
 /// depends on nothing else in that crate.
-#[path = "../../../cli/src/queue/export/format.rs"]
+#[path = "../../../../cli/src/queue/export/format.rs"]
 #[expect(dead_code, reason = "what only an export needs")]
 mod format;
 

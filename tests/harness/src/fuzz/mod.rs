@@ -1,7 +1,7 @@
 //! Fuzz targets for all code that parses external input. Each target takes arbitrary bytes, and
 //! panics if a guarantee is violated.
 //!
-//! `tests/suites/fuzz/run` drives them with cargo-fuzz; `tests/tests/fuzz` replays `tests/suites/fuzz/corpus` with every run of
+//! `tests/suites/fuzz/run` drives them with cargo-fuzz; `tests/fuzz` replays `tests/suites/fuzz/corpus` with every run of
 //! the suite.
 
 mod cost;

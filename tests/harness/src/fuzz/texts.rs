@@ -13,7 +13,7 @@ use rustls_pki_types::CertificateDer;
 
 /// The Compose parser of `dsctl`, included by path because `dsctl` is not a library. The file
 /// depends on nothing else in that crate.
-#[path = "../../../cli/src/doctor/compose.rs"]
+#[path = "../../../../cli/src/doctor/compose.rs"]
 mod compose;
 
 /// Fuzzes `.env` files. The result must be a consistent configuration, or an error without control

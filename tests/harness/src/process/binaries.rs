@@ -42,8 +42,7 @@ fn program(name: &str) -> PathBuf {
     }
     let folder = profile_folder();
     let path = folder.join(name);
-    let release = if folder.ends_with("release") { " --release" } else { "" };
-    let fix = format!("run `cargo build --bin dsd --bin dsctl{release}` first (tests/run does)");
+    let fix = "run `cargo build` with the same profile first (tests/run does)";
     assert!(path.exists(), "{} does not exist: {fix}", path.display());
     // The dependency file that Cargo writes beside a program names every source it was built from.
     if let Ok(list) = std::fs::read_to_string(path.with_extension("d")) {

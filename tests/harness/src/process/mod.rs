@@ -39,6 +39,11 @@ pub use load_balancer::{Balancer, BalancerPlan, LoadBalancer};
 pub use node::Node;
 pub use redis::{Redis, RedisPlan};
 
+/// Returns the full name of the running test, so that it can run itself in another process.
+pub fn test_name() -> String {
+    std::thread::current().name().expect("libtest names the thread of a test").to_owned()
+}
+
 /// Returns the real network, with the credentials of the last [`Access::enter`] if there was one.
 pub fn net() -> dsync::net::Net {
     match access::current_access() {

@@ -38,9 +38,14 @@ fn namespaces() -> [String; 2] {
 }
 
 impl Namespace {
-    /// Reruns the named test in new namespaces, and returns `None` once it has passed there. In the
-    /// inner process, returns the namespace.
-    pub fn enter(test: &str) -> Option<Self> {
+    /// Reruns the current test in new namespaces, and returns `None` once it has passed there. In
+    /// the inner process, returns the namespace.
+    pub fn enter() -> Option<Self> {
+        Self::enter_as(&super::test_name())
+    }
+
+    /// Like [`enter`](Self::enter), for a program that names its tests itself.
+    pub fn enter_as(test: &str) -> Option<Self> {
         let Ok(outside) = std::env::var(OUTSIDE) else {
             rerun_in_namespaces(test);
             return None;

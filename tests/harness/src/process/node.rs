@@ -14,7 +14,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
+use super::cluster::ELECTION_PATIENCE;
+use super::ports::listening_ports;
 use super::{binaries, panics};
+use crate::timeouts::timed_out;
 
 /// A node's files and, while it runs, its process. Dropping it kills the process.
 #[derive(Debug)]
@@ -90,12 +93,12 @@ impl Node {
         }
     }
 
-    /// Starts the process. It must not be running.
+    /// Starts the process, and returns once it listens or has exited. It must not be running.
     pub fn spawn(&mut self) {
         self.spawn_with(&[]);
     }
 
-    /// Starts the process with more arguments.
+    /// Like [`spawn`](Self::spawn), with more arguments.
     pub fn spawn_with(&mut self, arguments: &[&str]) {
         assert!(!self.is_running(), "{} runs already", self.name);
         self.starts += 1;
@@ -141,7 +144,23 @@ impl Node {
             .stderr(log)
             .spawn()
             .expect("dsd can be started");
+        let pid = child.id();
         self.child = Some(child);
+        self.wait_until_listening(pid);
+    }
+
+    /// A node opens its port before it depends on anything that the test's runtime may serve, so
+    /// blocking cannot deadlock.
+    #[expect(clippy::disallowed_methods, reason = "the wait is short, and callers are not async")]
+    fn wait_until_listening(&self, pid: u32) {
+        let metrics = self.metrics.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let deadline = Instant::now() + ELECTION_PATIENCE;
+        while !has_exited(pid) && listening_ports(pid).iter().all(|port| Some(*port) == metrics) {
+            if Instant::now() >= deadline {
+                timed_out(format_args!("{} does not listen:\n{}", self.name, self.tail(30)));
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// Returns the process id, if the node is running.
@@ -323,6 +342,13 @@ impl Drop for Node {
             self.assert_no_panic();
         }
     }
+}
+
+/// Returns whether a child has exited, and leaves its status to be collected.
+fn has_exited(pid: u32) -> bool {
+    let child = Pid::from_raw(pid.cast_signed()).expect("a process id");
+    let events = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pid(child), events).expect("the node is a child").is_some()
 }
 
 /// Sends a GET request, and returns the whole response including its headers.

@@ -1,5 +1,7 @@
 //! Reserves ports that no other test or outgoing connection can take while a test holds them.
 
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -61,6 +63,31 @@ impl Ports {
 
 fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
+}
+
+/// Returns the TCP ports on which a process listens.
+///
+/// It asks the kernel, because a connection would show in the counters and the log of a node, and
+/// might reach another process.
+pub fn listening_ports(pid: u32) -> Vec<u16> {
+    const LISTEN: &str = "0A";
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let open: Vec<_> = descriptors.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    let mut ports = Vec::new();
+    for table in ["tcp", "tcp6"] {
+        let Ok(table) = File::open(format!("/proc/{pid}/net/{table}")) else { continue };
+        for row in BufReader::new(table).lines().map_while(Result::ok).skip(1) {
+            let fields: Vec<&str> = row.split_whitespace().collect();
+            // Listeners come first, and other tests may have ten thousand connections.
+            let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { break };
+            if open.contains(&format!("socket:[{inode}]").into()) {
+                ports.extend(
+                    local.split_once(':').and_then(|(_, port)| u16::from_str_radix(port, 16).ok()),
+                );
+            }
+        }
+    }
+    ports
 }
 
 #[cfg(test)]

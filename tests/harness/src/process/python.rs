@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-/// Returns the interpreter of the named environment of `tests/scripts/servers`, and installs it on
-/// first use.
+/// Returns the interpreter of the named environment of `tests/scripts/servers`.
 pub fn interpreter_with(libraries: &str) -> PathBuf {
     super::binaries::run_installer("servers", libraries).join("python")
 }

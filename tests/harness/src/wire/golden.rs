@@ -14,6 +14,25 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
+/// Parses hexadecimal digits.
+pub fn unhex(text: &str) -> Option<Vec<u8>> {
+    let pairs = text.as_bytes().chunks(2).map(std::str::from_utf8);
+    pairs.map(|pair| u8::from_str_radix(pair.ok()?, 16).ok()).collect()
+}
+
+/// Decodes the samples of a snapshot in `tests/recorded`, which has at least one of each variant.
+pub fn recorded_samples<T: DeserializeOwned>(snapshot: &str) -> Vec<T> {
+    let file =
+        crate::source::root().join(format!("tests/recorded/snapshots/recorded__{snapshot}.snap"));
+    let text = std::fs::read_to_string(file).expect("the snapshot exists");
+    let (_, samples) = text.rsplit_once("---\n").expect("a snapshot has a header");
+    let decode = |line: &str| postcard::from_bytes(&unhex(line.split_once(' ')?.1)?).ok();
+    samples
+        .lines()
+        .map(|line| decode(line).unwrap_or_else(|| panic!("cannot decode {line}")))
+        .collect()
+}
+
 /// Returns one line per sample. Asserts that the samples skip no variant, and that each survives a
 /// round trip.
 pub fn golden<T>(samples: &[T], variant: impl Fn(&T) -> &'static str) -> String

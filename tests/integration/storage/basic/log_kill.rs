@@ -63,7 +63,7 @@ async fn append_for_ever(folder: &Path) {
 /// last vote that it printed.
 fn run_and_kill_child(folder: &Path, lines: u64) -> (u64, u64) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["basic::log_kill::nothing_acknowledged_is_lost_by_kill_9", "--exact", "--nocapture"])
+        .args([&dsync_harness::process::test_name(), "--exact", "--nocapture"])
         .env(FOLDER, folder)
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())

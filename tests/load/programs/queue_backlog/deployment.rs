@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync_core::node::Role;
-use dsync_tests::jobs::wait_for_ring;
-use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::node::Node;
-use dsync_tests::process::stats::Usage;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_harness::jobs::wait_for_ring;
+use dsync_harness::process::cluster::client_of;
+use dsync_harness::process::node::Node;
+use dsync_harness::process::stats::Usage;
+use dsync_harness::process::{Cluster, Plan, Redis, RedisPlan};
 
 /// How long nodes notify each other of every push after the ring has changed.
 const RING_SETTLE_TIME: Duration = Duration::from_millis(5_500);

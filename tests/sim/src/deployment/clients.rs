@@ -12,14 +12,14 @@ use futures::FutureExt as _;
 use tokio::time::sleep;
 use turmoil::Sim;
 
-use crate::cache::journal::Journal;
-use crate::cache::test_client::CacheTestClient;
-use crate::history::SharedHistory;
-use crate::jobs::test_client::job;
-use crate::load::holdings::name;
-use crate::sim::cluster::recorder;
-use crate::sim::hosts::{CLIENTS, Hosts, spawn_clients};
+use crate::cluster::recorder;
+use crate::hosts::{CLIENTS, Hosts, spawn_clients};
 use crate::{jobs, load, sim};
+use dsync_harness::cache::journal::Journal;
+use dsync_harness::cache::test_client::CacheTestClient;
+use dsync_harness::history::SharedHistory;
+use dsync_harness::jobs::test_client::job;
+use dsync_harness::load::holdings::name;
 
 const PAUSE: Duration = Duration::from_millis(100);
 

@@ -4,9 +4,9 @@
 use std::fs;
 
 use dsync_doctor::catalog;
-use dsync_tests::process::Dev;
-use dsync_tests::process::web::ask;
-use dsync_tests::source::root;
+use dsync_harness::process::Dev;
+use dsync_harness::process::web::ask;
+use dsync_harness::source::root;
 use serde_json::Value;
 
 use super::guides::{flags_in_help, leaf_commands};
