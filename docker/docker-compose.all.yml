@@ -1,7 +1,7 @@
 # Three nodes with all roles, without Redis. docs/operate/compose.md has the commands.
 
 x-image: &image
-  image: dsync-node:0.2.0
+  image: dsync-node:0.3.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

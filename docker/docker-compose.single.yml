@@ -9,7 +9,7 @@ x-logs: &logs
   options: {max-size: 10m, max-file: "5"}
 
 # Each version has its own tag, so that `up` builds the image anew instead of running an older one with this file.
-x-image: &image dsync-node:0.2.0
+x-image: &image dsync-node:0.3.0
 
 x-node: &node
   image: *image

@@ -57,7 +57,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *labels}}
       containers:
         - name: dsd
-          image: dsync-node:0.2.0
+          image: dsync-node:0.3.0
           env:
             - {name: NODE_TYPE, value: all}
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -93,7 +93,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *lock}}
       containers:
         - name: dsd
-          image: dsync-node:0.2.0
+          image: dsync-node:0.3.0
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -169,7 +169,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *queue}}
       containers:
         - name: dsd
-          image: dsync-node:0.2.0
+          image: dsync-node:0.3.0
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -246,7 +246,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *cache}}
       containers:
         - name: dsd
-          image: dsync-node:0.2.0
+          image: dsync-node:0.3.0
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -1,4 +1,4 @@
-//! Tests how nodes raise a Redis store of formats 1 to 6 to the format that they serve.
+//! Tests how nodes raise a Redis store of formats 1 to 6 to a format that they serve.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -66,10 +66,9 @@ fn downgrade(servers: &[Redis], format: Format, step: usize) {
     }
 }
 
-/// Waits until the store has a served format, and asserts that the scripts of all earlier formats
-/// would fail on every hash tag.
-async fn wait_until_raised(cluster: &Cluster, servers: &[Redis]) {
-    let served = Format::OLDEST_SERVED;
+/// Waits until the store has the format `served`, and asserts that the scripts of all earlier
+/// formats would fail on every hash tag.
+async fn wait_until_raised(cluster: &Cluster, servers: &[Redis], served: Format) {
     let is_done = async || query(servers, &["GET", FENCED]).filter(|it| *it == served.to_string());
     cluster.wait_until("the fence", is_done).await;
     assert_eq!(query(servers, &["GET", LAYOUT]), Some(layout(served)));
@@ -131,10 +130,11 @@ async fn upgrade_keeps_all_jobs(servers: &[Redis], lines: String, format: Format
     cluster.kill_all();
     downgrade(servers, format, 2);
     cluster.spawn_all().await;
-    wait_until_raised(&cluster, servers).await;
+    wait_until_raised(&cluster, servers, Format::OLDEST_SERVED).await;
     assert_jobs_are_kept(&cluster, held).await;
     let shown = cluster.dsctl(&["cluster", "upgrade", "--finish", "-o", "json"]).await.ok();
     assert_eq!(shown["items"][0]["finished"], true, "{shown:#}");
+    wait_until_raised(&cluster, servers, Format::LATEST).await;
 }
 
 #[tokio::test]
@@ -159,12 +159,12 @@ async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_agai
     cluster.nodes[0].signal(rustix::process::Signal::STOP);
     downgrade(&servers, Format(2), 1);
     cluster.nodes[0].signal(rustix::process::Signal::CONT);
-    wait_until_raised(&cluster, &servers).await;
+    wait_until_raised(&cluster, &servers, Format::LATEST).await;
     assert_jobs_are_kept(&cluster, held).await;
 
     query(&servers, &["FLUSHALL"]);
     queue_client(&cluster, 0).create([job("new", "x")]).await;
-    wait_until_raised(&cluster, &servers).await;
+    wait_until_raised(&cluster, &servers, Format::LATEST).await;
 }
 
 /// One master of a Redis Cluster can lose its fences while another keeps the record of them.
@@ -246,7 +246,7 @@ async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
     assert_eq!(describe_store(&servers), before);
 
     send::<()>(&servers, redis::cmd("HDEL").arg(CACHE_HEARTBEATS).arg("old-cache"));
-    wait_until_raised(&cluster, &servers).await;
+    wait_until_raised(&cluster, &servers, Format::OLDEST_SERVED).await;
     wait_until_up(&cluster).await;
     cluster.dsctl(request).await.expect(0);
 }

@@ -1,4 +1,4 @@
-//! Data of an earlier release is raised to the current format as soon as a majority runs this
+//! Data of formats 1 to 6 is raised to the oldest served format as soon as a majority runs this
 //! version, and is not served before.
 
 use dsync::net::{Network as _, TcpNetwork};

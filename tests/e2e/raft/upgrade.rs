@@ -1,8 +1,8 @@
 //! Finishing a rolling upgrade: a new format takes effect once every node supports it and an
 //! operator runs `cluster upgrade --finish`.
 //!
-//! This version serves only one format, so these nodes run in the test's process, where they can be
-//! told to serve the previous one too.
+//! A new cluster starts with the latest format, so these nodes run in the test's process, where
+//! they can be made to form theirs with the previous one.
 
 use dsync_core::compat::format::Format;
 use dsync_core::config::Timers;

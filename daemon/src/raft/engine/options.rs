@@ -54,7 +54,7 @@ pub struct EngineOptions {
     /// commit at once, and followers report how far they have applied.
     pub awaits_followers: bool,
     /// A group with an earlier format serves nothing until its leader has raised it to this one.
-    /// Tests of rolling upgrades lower it, to have two formats that are served.
+    /// Tests of the engine set it, so that they do not depend on the formats of this version.
     pub oldest_served: Format,
 }
 

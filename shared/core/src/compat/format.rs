@@ -10,7 +10,7 @@
 //! - G3 A new cluster starts at the lowest level that its nodes announced when it formed.
 //!
 //! Levels below [`Format::OLDEST_SERVED`] are exempt from G2: their programs cannot connect, so the
-//! first leader raises the level. See [`crate::migrate`].
+//! first leader raises the level to that one, and no further. See [`crate::migrate`].
 //!
 //! [`Rule`] lists what each later format introduces. `docs/contribute/formats.md` explains how to
 //! add a rule.
@@ -33,7 +33,7 @@ impl Format {
     /// The lowest level, which is assumed for nodes that do not announce one.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
-    pub const LATEST: Self = Self(7);
+    pub const LATEST: Self = Self(8);
     /// The lowest level that this program serves. Data of earlier levels is replayed and then
     /// raised to this one, and their programs are refused in the handshake.
     pub const OLDEST_SERVED: Self = Self(7);
@@ -110,9 +110,8 @@ pub(crate) use rules;
 rules! {
     /// A record or a behavior that some of the served formats lack.
     ///
-    /// There is none while only one format is served. Rules are never stored or sent, so they can
-    /// be renamed and reordered. The format of a released rule must not change, because logs would
-    /// then replay to other states.
+    /// Rules are never stored or sent, so they can be renamed and reordered. The format of a
+    /// released rule must not change, because logs would then replay to other states.
     pub enum Rule;
 }
 
@@ -131,6 +130,6 @@ mod tests {
     fn unsupported_format_is_refused_with_upgrade_advice() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
-        assert!(why.contains("uses format 8") && why.contains("up to 7: run the later"), "{why}");
+        assert!(why.contains("uses format 9") && why.contains("up to 8: run the later"), "{why}");
     }
 }

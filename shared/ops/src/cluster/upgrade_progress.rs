@@ -175,9 +175,7 @@ fn describe_progress(one: &Upgrade) -> String {
     }
     let missing = one.missing();
     if one.by_itself {
-        return format!(
-            "{role}: format {latest} becomes active by itself once the nodes have connected."
-        );
+        return format!("{role}: the format rises by itself once the nodes have connected.");
     }
     if missing.is_empty() {
         return format!("{role}: every node supports format {latest}; `{FINISH}` activates it.");

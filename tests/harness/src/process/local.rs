@@ -51,10 +51,10 @@ impl Local {
         Self::prepare(role, engine, disks).run_all().await
     }
 
-    /// Starts three nodes that form their cluster at `format`, and also serve that format. They are
-    /// in the middle of a rolling upgrade.
+    /// Starts three nodes that form their cluster at `format`, which must be served. They are in
+    /// the middle of a rolling upgrade.
     pub async fn start_unfinished(role: Role, format: Format, timers: Timers) -> Self {
-        let engine = EngineOptions { oldest_served: format, ..EngineOptions::default() };
+        let engine = EngineOptions::default();
         let real = || -> Arc<dyn Fs> { Arc::new(RealFs) };
         let mut local = Self::prepare(role, engine, vec![real(), real(), real()]);
         for config in &mut local.configs {

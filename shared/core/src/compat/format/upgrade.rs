@@ -40,8 +40,8 @@ pub struct Upgrade {
     pub in_force: Format,
     /// The highest level that the reporting node supports.
     pub latest: Format,
-    /// True if the latest level will be activated automatically, because the cluster is new or its
-    /// level is not served.
+    /// True if a served level will be activated automatically, because the cluster is new or its
+    /// level is not served. Only a new cluster can reach the latest level that way.
     pub by_itself: bool,
     /// All members of the cluster.
     pub members: Vec<Member>,

@@ -3,7 +3,7 @@
 --
 -- `has` and `Rule` do not exist at run time: `redis/rules.rs` replaces each use by a comparison of `format`.
 
-local FORMAT_MAX = 7
+local FORMAT_MAX = 8
 -- How all keys begin that have the hash tag of KEYS[1].
 local slot = string.match(KEYS[1], '^.-}:') or 'dsync:{' .. KEYS[1] .. '}:'
 local format = tonumber(redis.call('GET', slot .. 'format')) or 0
