@@ -4,7 +4,7 @@
 //! Run it once for each release, at its commit and with nothing changed, and commit what it writes:
 //!
 //! ```text
-//! cargo run --example record_logs -- "$(git rev-parse --short HEAD)"
+//! cargo run --example record_logs -- "$(git rev-parse --short=7 HEAD)"
 //! ```
 //!
 //! It writes `tests/data/released/NAME/{lock,queue,cache}.log.gz`, which

@@ -2,7 +2,7 @@
 
 # The baseline of the API check, and where upgrades begin.
 # shellcheck disable=SC2034 # the other scripts use it
-latest_release=25d4ce4
+latest_release=5bad7b7
 
 # Where tests/scripts/unpack puts the servers that this machine lacks.
 PATH=$PATH:${XDG_CACHE_HOME:-${HOME:-$PWD}/.cache}/dsync-servers/bin

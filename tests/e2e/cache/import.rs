@@ -10,8 +10,7 @@ use dsync_harness::process::cluster::Plan;
 use dsync_harness::process::redis_sets::Watched;
 use dsync_harness::process::resp::Resp;
 use dsync_harness::process::{Cluster, Redis, RedisPlan};
-use dsync_harness::released::data::Opened;
-use dsync_harness::released::releases;
+use dsync_harness::released::data::{Opened, releases_with_cache_in_redis};
 use dsync_harness::timeouts::assert_within;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -130,7 +129,7 @@ async fn assert_complete(cluster: &Cluster, keys: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_release_is_imported_and_then_served_without_redis() {
-    for release in releases() {
+    for release in releases_with_cache_in_redis() {
         let mut nodes = Opened::start(&release, Role::Cache, true).await;
         wait_for_end(&nodes.cluster, "imported").await;
         OldCache::of(&nodes.redis.take().unwrap()).assert_deleted();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use dsync_core::node::Role;
-use dsync_harness::released::data::Opened;
+use dsync_harness::released::data::{Opened, releases_with_cache_in_redis};
 use dsync_harness::released::releases;
 use serde_json::{Map, Value};
 
@@ -234,7 +234,7 @@ fn count_moved_raft_files(nodes: &Opened) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raft_files_from_before_a_switch_to_redis_are_moved_away() {
-    for release in releases() {
+    for release in releases_with_cache_in_redis() {
         let mut nodes = prepare_cache_with_both_stores(&release).await;
         nodes.cluster.spawn_all().await;
         nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
@@ -248,7 +248,8 @@ async fn raft_files_from_before_a_switch_to_redis_are_moved_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgraded_raft_files_stay_when_the_settings_select_redis() {
-    let mut nodes = prepare_cache_with_both_stores(&releases().pop().unwrap()).await;
+    let release = releases_with_cache_in_redis().pop().unwrap();
+    let mut nodes = prepare_cache_with_both_stores(&release).await;
     for node in &mut nodes.cluster.nodes {
         node.environment.push(("STORE".to_owned(), "raft".to_owned()));
     }

@@ -10,6 +10,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::releases;
 use crate::process::node::Node;
 use crate::process::ports::{Claim, Ports};
 use crate::process::{Cluster, Redis, RedisPlan};
@@ -38,8 +39,7 @@ impl Opened {
     /// Like `start`, but starts no node.
     pub async fn prepare(release: &Path, role: Role, on_redis: bool) -> Self {
         let alone = claim_addresses().await;
-        let facts = fs::read(release.join("facts.json")).expect("the release has facts");
-        let facts = serde_json::from_slice(&facts).expect("the facts are JSON");
+        let facts = read_facts(release);
         let folder = TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
         unpack(release, folder.path());
         let redis = if on_redis {
@@ -86,15 +86,29 @@ impl Opened {
     }
 
     /// Returns whether the named job or key has expired by now, going by the times in `facts.json`.
-    /// Expiry happens only in Redis, because the time of a Raft log stops while its nodes are down.
+    /// In Redis, all times run while the nodes are down. In Raft, only delays and times to live do,
+    /// and only since format 7.
     pub fn has_expired(&self, name: &str) -> bool {
         let left_at = self.facts.get("left_at_ms");
         let lives = self.facts.get("ends_after_ms").and_then(|all| all.get(name));
         let number = |value: Option<&Value>| value.and_then(Value::as_u64);
         let (Some(left_at), Some(lives)) = (number(left_at), number(lives)) else { return false };
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is later than 1970").as_millis();
-        self.redis.is_some() && now > u128::from(left_at + lives)
+        let running = self.facts.get("ends_in_a_raft_outage").and_then(Value::as_array);
+        let runs_in_raft = running.is_some_and(|all| all.contains(&Value::from(name)));
+        (self.redis.is_some() || runs_in_raft) && now > u128::from(left_at + lives)
     }
+}
+
+/// Returns the releases that could keep the cache in Redis, which are those before format 7.
+pub fn releases_with_cache_in_redis() -> Vec<PathBuf> {
+    let format = |release: &Path| read_facts(release).get("format").and_then(Value::as_u64);
+    releases().into_iter().filter(|release| format(release) < Some(7)).collect()
+}
+
+fn read_facts(release: &Path) -> Value {
+    let facts = fs::read(release.join("facts.json")).expect("the release has facts");
+    serde_json::from_slice(&facts).expect("the facts are JSON")
 }
 
 /// Waits for exclusive use of the addresses that are stored in the release's files. Only one test
@@ -130,8 +144,9 @@ fn node(folder: &Path, role: Role, number: u16, ports: &mut Ports, store: &str) 
     let (host, port) = address(role, number);
     let mut node = Node::prepare_at(folder, &name, (&host, port), ports.take(), &lines);
     node.role = role;
-    let files = folder.join("raft").join(&name);
-    if store.is_empty() {
+    let files = folder.join(if store.is_empty() { "raft" } else { "redis" }).join(&name);
+    // Since format 7, a cache node has Raft files even if its settings select Redis.
+    if store.is_empty() || files.join("identity").exists() {
         fs::rename(files, &node.data_dir).expect("the node left files");
     }
     node
