@@ -29,14 +29,12 @@ jobs:
           - name: lints
             command: rustup component add clippy rustfmt && cargo fmt --all --check && .ci/lint
           - name: tests
-            command: tests/run && tests/run --rest
-          - name: licences
-            command: tests/scripts/tool deny && cargo deny check licenses bans sources
+            command: tests/run --all
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
       - run: apt-get update && apt-get install -y python3-venv
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}
 
   macos:
@@ -45,10 +43,10 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run --release --bin dsd -- demo
+      - run: cargo run --bin dsd -- demo
       - name: A command runs under a lock
         run: |
-          cargo build --release --bin dsd --bin dsctl
-          target/release/dsd dev &
-          target/release/dsctl cluster wait --for all-up --timeout 60s
-          target/release/dsctl lock run smoke -- true
+          cargo build --bin dsd --bin dsctl
+          target/debug/dsd dev &
+          target/debug/dsctl cluster wait --for all-up --timeout 60s
+          target/debug/dsctl lock run smoke -- true

@@ -80,7 +80,7 @@ fn lock_view() -> LockView {
 }
 
 /// Returns a sample of each variant, with every field set.
-fn all_lock_requests() -> Vec<LockRequest> {
+pub(crate) fn all_lock_requests() -> Vec<LockRequest> {
     let request = Request { key: key(), first_outstanding: 4, command: Command::CloseSession };
     vec![
         LockRequest::Do(request),
@@ -114,7 +114,7 @@ fn lock_requests() {
 }
 
 /// Returns a sample of each variant, with every field set.
-fn all_commands() -> Vec<Command> {
+pub(crate) fn all_commands() -> Vec<Command> {
     let lock = name("l");
     let token = Token(7);
     let wait_ms = 1_000;

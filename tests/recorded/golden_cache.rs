@@ -198,7 +198,7 @@ fn actions_and_outcomes() {
 }
 
 /// Returns a sample of each variant, with every field set.
-fn all_requests() -> Vec<CacheRequest> {
+pub(crate) fn all_requests() -> Vec<CacheRequest> {
     let first =
         [CacheRequest::Invalidate { of: prefix() }, CacheRequest::Stats, CacheRequest::View];
     let keys = key_requests().into_iter().map(CacheRequest::Key);

@@ -66,7 +66,7 @@ packaging_suites() {
     require "$name" need_server redis-cli redis
     require "$name" need_server docker-registry
     require "$name" need_python containers
-    DSYNC_PROGRAMS=$1 "$(tests/scripts/servers containers)/python" -B -m pytest -p no:cacheprovider tests/suites/packaging "${@:2}"
+    DSYNC_PROGRAMS=$1 tests/scripts/isolated "$(tests/scripts/servers containers)/python" -B -m pytest -p no:cacheprovider tests/suites/packaging "${@:2}"
   ) || (($? == 77))
 }
 

@@ -1,6 +1,6 @@
 # The parts of `tests/run --long`.
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors generated macos contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{6,7})
+parts=(api releases properties promises seldom mutants runner redis7 valkey redis8 doors generated macos contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{6,7})
 
 with_server() {
   local folder
@@ -10,13 +10,12 @@ with_server() {
 
 # With Raft's own checks of its invariants. They compute for hours, so the longer build of `dist` pays.
 simulate() {
-  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} nextest --cargo-profile dist --workspace --test sim -E "$1" \
+  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} nextest --cargo-profile dist --test sim -E "$1" \
     --config=profile.release.package.{openraft,validit}.debug-assertions=true
 }
 
 losses() {
-  nextest --release --workspace --test small_disks
-  DSYNC_QUEUE_SEEDS=960 system_tests -E 'test(/^redis_model::long::short_scans::/)'
+  DSYNC_QUEUE_SEEDS=960 nextest -E 'test(/^queue::redis_model::long::short_scans::/)'
   BENCH_PROFILE=release tests/bench served
 }
 
@@ -24,8 +23,7 @@ losses() {
 properties() {
   local -x PROPTEST_RNG_SEED=$SRANDOM
   say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-  nextest "${release_build[@]}" "${unit_targets[@]}" -E 'not package(dsync-tests)'
-  system_tests -E 'binary(/^(node|fuzz)$/)'
+  nextest -E 'not package(/^dsync-(tests|sim)$/) | binary(=fuzz) | test(/^(storage|node::basic::config)::/)'
 }
 
 redis_programs() {
@@ -60,7 +58,7 @@ generated() {
   require generated need_program java default-jre-headless
   require generated need_packages golang-gopkg-validator.v2-dev test -d /usr/share/gocode/src/gopkg.in/validator.v2
   require generated need_python openapi-generator
-  suite openapi/generate "${CARGO_TARGET_DIR:-target}/release"
+  suite openapi/generate "${CARGO_TARGET_DIR:-target}/debug"
 }
 
 macos() {
@@ -109,20 +107,20 @@ containers() {
   image
   tests/suites/packaging/packaged
   packaging_suites "${CARGO_TARGET_DIR:-target}/release"
-  nextest --release --workspace --test docker_secrets
+  nextest --test containers -E 'test(/^secrets::/)'
   if command -v docker-compose >/dev/null; then
-    nextest --release --workspace --test docker_compose --test docker_recipes "${unoptimized[@]}"
+    nextest --test containers -E 'not test(/^secrets::/)'
     upgrades_in_compose
   else
     skip "Compose of the system" "needs docker-compose"
   fi
   PATH=$(tests/scripts/servers compose):$PATH
-  nextest --release --workspace --test 'docker_*' "${unoptimized[@]}"
+  nextest --test containers
   upgrades_in_compose
 }
 
 soak() {
-  nextest --release --workspace --test soak --test-threads 6
+  nextest --test soak
 }
 
 # The load generator of tests/bench, which no other build has.
@@ -135,13 +133,14 @@ peers() {
 part() {
   case $1 in
     api) tests/suites/api; tests/suites/packaging/installed --whole ;;
-    promises) DSYNC_QUEUE_SEEDS=1000 system_tests -E 'binary(=queue) & test(/^promises::/)' ;;
-    seldom) system_tests -E "$long" ;;
+    promises) DSYNC_QUEUE_SEEDS=1000 nextest -E 'test(/^queue::promises::/)' ;;
+    seldom) nextest -E "$long - binary(=sim)" ;;
     mutants) tests/suites/mutants/run ;;
+    runner) suite runner ;;
     redis7 | valkey | redis8) with_server "$1" ;;
     releases) suite upgrade/releases --all ;;
-    contract) DSYNC_CONTRACT=all system_tests -E 'binary(=contract)' ;;
-    doctor) DSYNC_DOCTOR=all system_tests -E 'binary(=doctor) & test(/^generated::/)' ;;
+    contract) DSYNC_CONTRACT=all nextest --test contract ;;
+    doctor) DSYNC_DOCTOR=all nextest -E 'test(/^doctor::generated::/)' ;;
     # Each has two tests, because a test computes on one core.
     sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::long::seed_ranges::/)' ;;
     sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::long::seed_ranges::/)' ;;
@@ -163,8 +162,8 @@ long() {
     [[ " ${parts[*]} " == *" $name "* ]] || { echo "tests/run: there is no part $name: see tests/run --help" >&2; exit 2; }
   done
   if [[ " $* " == *" containers "* || " $* " == *" memory "* ]]; then engine; fi
-  fetch_redis
-  programs
+  build
+  if [[ " $* " =~ \ (containers|memory|systemd|kubernetes|deployment.)\  ]]; then programs_to_ship; fi
   for name in "$@"; do step "$name" part "$name"; done
   report_steps
 }

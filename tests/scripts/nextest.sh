@@ -24,38 +24,54 @@ selected_tests() {
 # Meets a requirement if a test in $work/runnable needs it, or moves those tests to $work/skipped.
 meet_requirement() {
   local tests reason test
-  tests=$(awk -v pattern="^dsync-tests::($1)" '{ name = $0; sub(/ (basic|long)::/, " ", name); sub(/::(basic|long)::/, "::", name) }
+  tests=$(awk -v pattern="^dsync-(tests|sim)::($1)" '{ name = $0; sub(/ (basic|long)::/, " ", name); sub(/::(basic|long)::/, "::", name) }
     name ~ pattern' "$work/runnable")
   [[ $tests ]] || return 0
   reason=$("${@:2}") || { echo "tests/run: cannot install a requirement of the tests (${*:3:1})" >&2; exit 1; }
   [[ $reason ]] || return 0
-  while read -r test; do skip "${test#dsync-tests::}" "$reason"; done <<<"$tests"
+  while read -r test; do skip "${test#*::}" "$reason"; done <<<"$tests"
   echo "$tests" >>"$work/skipped"
   awk 'NR == FNR { skipped[$0]; next } !($0 in skipped)' "$work/skipped" "$work/runnable" >"$work/remaining"
   mv "$work/remaining" "$work/runnable"
 }
 
-# Usage: nextest ARG…      Like `cargo nextest run`. Exits with 77 if all selected tests had to be skipped.
-# A test that times out is run up to $timeout_retries more times.
+# Installs what the selected tests need, so that nothing is installed once any of them runs. Usage: install_for ARG…
+install_for() (
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  # The run itself reports the tests that it skips.
+  skip() { :; }
+  selected_tests --ignore-default-filter "$@" >"$work/runnable"
+  each_requirement meet_requirement
+)
+
+# Reads lines of "BINARY-ID TEST", and prints the command that runs those tests.
+command_for_tests() {
+  local binary test programs=() names=()
+  while read -r binary test; do
+    if [[ $binary == */* ]]; then programs+=("--bin=${binary##*/}"); elif [[ $binary == *::* ]]; then programs+=("--test=${binary#*::}"); else programs+=(--lib); fi
+    names+=("$test")
+  done
+  echo "tests/run -- $(printf '%s\n' "${programs[@]}" | sort -u | xargs) -- --exact ${names[*]}"
+}
+
+# Usage: nextest ARG…      Like `cargo nextest run`, but among the tests of all tiers. Exits with 77 if all selected
+# tests had to be skipped. A test that times out is run up to $timeout_retries more times.
 nextest() (
-  options=()
+  set -- --ignore-default-filter "$@"
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
   selected_tests "$@" >"$work/runnable" || exit
   if [[ " $* " != *" --no-run "* ]]; then each_requirement meet_requirement; fi
   if [[ -s $work/skipped ]]; then
     [[ -s $work/runnable ]] || exit 77
-    # Unlike a second -E, a default filter narrows the caller's selection. nextest counts these tests as skipped.
-    # It reads a tool's default filter only from an override.
-    awk 'BEGIN { printf "[[profile.default.overrides]]\nplatform = \"cfg(unix)\"\ndefault-filter = \"not (none()" }
-      { printf " | (binary_id(=%s) & test(=%s))", $1, $2 } END { print ")\"" }' "$work/skipped" >"$work/skipped.toml"
-    options=(--tool-config-file "dsync:$work/skipped.toml")
-  fi
-  export NEXTEST_RETRIES=${timeout_retries:-0}
-  if ((NEXTEST_RETRIES > 0)) || [[ " $*" == *" --retries"* ]]; then
-    options+=(--config "target.$(rustc --print host-tuple).runner=[\"$PWD/tests/scripts/attempt\"]")
+    if [[ " $* " != *" -- "* ]]; then set -- "$@" --; fi
+    while read -r _ test; do set -- "$@" --skip "$test"; done <"$work/skipped"
   fi
   # Otherwise a node's first fsync would wait for what the compiler has just written.
   sync
-  DSYNC_ATTEMPTS=$work cargo nextest run "${options[@]}" "$@"
+  status=0
+  DSYNC_ATTEMPTS=$work NEXTEST_RETRIES=${timeout_retries:-0} cargo nextest run "$@" || status=$?
+  if compgen -G "$work/*.failed" >/dev/null; then suggest_repeat "$(sort "$work"/*.failed | command_for_tests)"; fi
+  exit "$status"
 )

@@ -7,41 +7,41 @@
 # A test that starts a Redis with the harness needs no entry, because the harness fetches it.
 each_requirement() {
   local visit=$1
-  local manual='process (docs::(documents|guides|manual|manual_start|shell_recipes)|security::secrets|queue::redis_backups)::'
+  local manual='e2e (docs::(documents|guides|manual|manual_start|shell_recipes)|security::secrets|queue::redis_backups)::'
   local scenarios='contract [^ ]*::'
-  local networks="$scenarios|process (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
-  local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
-  local copied_clients='process http::(quick|closed)::go_and_node'
-  local rails='resp libraries::(rails|redis_rb)_'
+  local networks="$scenarios|e2e (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
+  local libraries='e2e resp::libraries::the_libraries_of_python' tls_clients='e2e http::closed::usual_clients'
+  local copied_clients='e2e http::(quick|closed)::go_and_node'
+  local rails='e2e resp::libraries::(rails|redis_rb)_'
 
-  $visit 'process (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user|cli::shell_leftovers::the_lock_is_kept_for)' need_root
-  $visit 'process node::lifecycle::(a_full_disk_ends|a_disk_without_inodes)' need_mount
-  $visit "$networks|small_disks |node log_damage::a_full_disk|process (cli::shell_matrix::|cli::shell_owners::as_the_first|cli::shell_strangers::containers)" need_namespaces
+  $visit 'e2e (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user|cli::shell_leftovers::the_lock_is_kept_for)' need_root
+  $visit 'e2e node::lifecycle::(a_full_disk_ends|a_disk_without_inodes)' need_mount
+  $visit "$networks|faults small_disks|integration storage::log_damage::a_full_disk|e2e (cli::shell_matrix::|cli::shell_owners::as_the_first|cli::shell_strangers::containers)" need_namespaces
   $visit "$networks" need_program ip iproute2
   $visit "$networks" need_program iptables
 
-  $visit "$manual|$scenarios|process node::networks::the_name_of_redis" need_server redis-server redis
-  $visit "$scenarios|process http::(proxies::|bursts::a_closed)" need_server nginx
-  $visit "$scenarios|process http::(proxies::|sqs::celery_runs)" need_server haproxy
-  $visit 'process (node::alerts::|node::observability::the_documentation|raft::replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
+  $visit "$manual|$scenarios|e2e node::networks::the_name_of_redis" need_server redis-server redis
+  $visit "$scenarios|e2e http::(proxies::|bursts::a_closed)" need_server nginx
+  $visit "$scenarios|e2e http::(proxies::|sqs::celery_runs)" need_server haproxy
+  $visit 'e2e (node::alerts::|node::observability::the_documentation|raft::replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
 
-  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_leftovers::|cli::shell_strangers::a_shell_releases|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
-  $visit "$manual|$scenarios|process (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
-  $visit 'process (admission::table::(every_operation|the_metrics)|security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
+  $visit "$manual|$scenarios|e2e (lock::levels::|cli::shell_leftovers::|cli::shell_strangers::a_shell_releases|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
+  $visit "$manual|$scenarios|e2e (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
+  $visit 'e2e (admission::table::(every_operation|the_metrics)|security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
   $visit "$tls_clients" need_program wget
-  $visit 'process (cli::shell_matrix|docs::shell_recipes)::' need_program make
-  $visit 'process cli::shells::zsh' need_program zsh
-  $visit 'process cli::shells::fish' need_program fish
-  $visit 'process cli::shells::man' need_program man man-db
-  $visit 'queue redis_durability::' need_program strace
-  $visit 'queue schedules::|sim lock::one_seed_gives|doctor (machine::a_wrong_clock|work::a_schedule_that_ran)' need_faketime
-  $visit 'process (lock::chaos::wall_clocks|node::logs::a_line_is_as_old|node::peers::a_node_that_moves_while)' need_faketime
+  $visit 'e2e (cli::shell_matrix|docs::shell_recipes)::' need_program make
+  $visit 'e2e cli::shells::zsh' need_program zsh
+  $visit 'e2e cli::shells::fish' need_program fish
+  $visit 'e2e cli::shells::man' need_program man man-db
+  $visit 'e2e queue::redis_durability::' need_program strace
+  $visit 'e2e queue::schedules::|sim lock::one_seed_gives|e2e doctor::(machine::a_wrong_clock|work::a_schedule_that_ran)' need_faketime
+  $visit 'faults lock::wall_clocks|e2e (node::logs::a_line_is_as_old|node::peers::a_node_that_moves_while)' need_faketime
 
-  $visit "$manual|$tls_clients|process (node::networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
-  $visit 'process http::(generated|verbs)::' need_python openapi
-  $visit "$scenarios|$libraries|resp libraries::(chaos::)?django" need_python redis-clients
+  $visit "$manual|$tls_clients|e2e (node::networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
+  $visit 'e2e http::(generated|verbs)::' need_python openapi
+  $visit "$scenarios|$libraries|e2e resp::libraries::(chaos::)?django" need_python redis-clients
   $visit "$libraries" need_python redis-py5
-  $visit 'soak |process http::sqs::' need_python sqs-clients
+  $visit 'soak |e2e http::sqs::' need_python sqs-clients
   $visit "$libraries|$tls_clients" need_program node nodejs
   $visit "$scenarios|$copied_clients" need_conda node20
   $visit "$scenarios|$copied_clients" need_go
@@ -49,10 +49,10 @@ each_requirement() {
   $visit "$rails" need_packages 'ruby ruby-activesupport ruby-redis' ruby -e 'gem "activesupport"; gem "redis"'
   # The package php would bring a web server.
   $visit "$rails" need_packages 'php-cli php-nrk-predis' php -r 'require "Predis/autoload.php";'
-  $visit 'process http::(closed|quick)::java' need_program javac default-jdk-headless
-  $visit 'process http::page::the_page_shows_the_failure' need_program node nodejs
-  $visit 'process http::page::the_page_shows_the_failure' need_program php php-cli
-  $visit 'process http::page::' need_program chromium-headless-shell 'chromium-headless-shell fonts-dejavu-core'
+  $visit 'e2e http::(closed|quick)::java' need_program javac default-jdk-headless
+  $visit 'e2e http::page::the_page_shows_the_failure' need_program node nodejs
+  $visit 'e2e http::page::the_page_shows_the_failure' need_program php php-cli
+  $visit 'e2e http::page::' need_program chromium-headless-shell 'chromium-headless-shell fonts-dejavu-core'
 }
 
 # Each check below prints nothing if the requirement is met, and a reason to skip if it cannot be met on this machine.
@@ -83,9 +83,6 @@ need_packages() (
     echo "needs packages that only root can install: apt-get install $1"
     return
   fi
-  # The lints run beside the tests, and a second apt-get fails instead of waiting.
-  exec 9<"${BASH_SOURCE[0]}"
-  flock 9
   say "installing $1"
   as_root apt-get update -qq >&2 || return
   # For example, Ubuntu has Chromium only as a snap.
@@ -93,7 +90,7 @@ need_packages() (
     echo "needs packages that this distribution does not offer: $1"
     return
   fi
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" </dev/null >/dev/null 9<&-
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" </dev/null >/dev/null
 )
 
 # Usage: need_program PROGRAM ['PACKAGE…']

@@ -1,28 +1,30 @@
 # shellcheck shell=bash
 # Runs named steps, and reports each as passed, skipped or failed.
 
-reset_steps() { step_results=() step_skips=() steps_failed=0 steps_passed=0; }
+reset_steps() { step_results=() step_skips=() step_repeats=() steps_failed=0 steps_passed=0; }
 reset_steps
 
 # Usage: step NAME COMMAND…      A step that exits with 77 has tested nothing. Later steps run even after a failure.
 step() {
-  local name=$1 started=$SECONDS status result skips file
+  local name=$1 started=$SECONDS status result skips repeats file
   shift
   say "$name"
   file=$(mktemp)
+  touch "$file.repeat"
   # Not to the left of `||`, where `set -e` would have no effect.
   set +e
   (
     set -e
     # A step may consist of steps, with a report of their own.
     reset_steps
-    DSYNC_SKIPPED=$file "$@"
+    DSYNC_SKIPPED=$file DSYNC_REPEAT=$file.repeat "$@"
   )
   status=$?
   set -e
   mapfile -t skips <"$file"
   if [[ ${DSYNC_SKIPPED-} ]]; then cat "$file" >>"$DSYNC_SKIPPED"; fi
-  rm "$file"
+  mapfile -t repeats <"$file.repeat"
+  rm "$file" "$file.repeat"
   # dsctl exits with 77 too, so the code alone does not prove a skip.
   if ((status == 77 && ${#skips[@]} > 0)); then
     result=skipped
@@ -31,9 +33,22 @@ step() {
     if ((${#skips[@]} > 0)); then result="passed, but skipped ${#skips[@]}"; fi
   else
     result=FAILED steps_failed=$((steps_failed + 1))
+    if ((${#repeats[@]} == 0)) && [[ $(type -t "$1") == file ]]; then repeats=("$*"); fi
+    step_repeats+=("${repeats[@]}")
   fi
   step_skips+=("${skips[@]}")
   step_results+=("$(printf '%6d s  %s: %s' $((SECONDS - started)) "$name" "$result")")
+}
+
+# Usage: stage NAME COMMAND…      Like a step, but a failure ends the run.
+stage() {
+  step "$@"
+  if ((steps_failed > 0)); then report_steps || exit; fi
+}
+
+# Notes a command that repeats a failure, for the end of the report. Usage: suggest_repeat COMMAND
+suggest_repeat() {
+  if [[ ${DSYNC_REPEAT-} ]]; then echo "$1" >>"$DSYNC_REPEAT"; else printf 'To repeat what failed:\n%s\n' "$1" >&2; fi
 }
 
 # Prints the results. Returns 1 if a step failed, and 77 if all were skipped.
@@ -41,6 +56,7 @@ report_steps() {
   say results
   if ((${#step_skips[@]} > 0)); then printf 'SKIP %s\n' "${step_skips[@]}"; fi
   printf '%s\n' "${step_results[@]}"
+  if ((${#step_repeats[@]} > 0)); then suggest_repeat "$(printf '%s\n' "${step_repeats[@]}")"; fi
   if ((steps_failed > 0)); then return 1; fi
   if ((steps_passed == 0)); then return 77; fi
 }

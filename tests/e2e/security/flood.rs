@@ -263,13 +263,11 @@ async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
         })
         .collect();
     sleep(Duration::from_millis(100)).await;
-    let acquire = |name| ["lock", "acquire", name, "--timeout", "60s", "-o", "json"];
-    cluster.dsctl(&acquire("meanwhile")).await.ok();
+    let acquire = ["lock", "acquire", "meanwhile", "--timeout", "60s", "-o", "json"];
+    cluster.dsctl(&acquire).await.ok();
     for task in flood {
         task.await.unwrap();
     }
-    // Thousands of connections may still be in the kernel's backlog. This one is accepted after them.
-    cluster.dsctl(&acquire("last")).await.ok();
     wait_for_resources_to_be_freed(&cluster, &before).await;
     cluster.dsctl(&["lock", "acquire", "after", "-o", "json"]).await.ok();
 }

@@ -21,7 +21,7 @@ from typing import Any
 
 from browser import PATIENCE
 
-PROGRAMS = Path(os.environ.get("DSYNC_PROGRAMS", Path(__file__).parents[3] / "target/release"))
+PROGRAMS = Path(os.environ.get("DSYNC_PROGRAMS", Path(__file__).parents[3] / "target/debug"))
 
 
 class Node:

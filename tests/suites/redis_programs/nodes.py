@@ -14,7 +14,7 @@ from pathlib import Path
 import redis
 
 HERE = Path(__file__).parent
-PROGRAMS = Path(os.environ.get("PROGRAMS", HERE.parents[2] / "target/release")).resolve()
+PROGRAMS = Path(os.environ.get("PROGRAMS", HERE.parents[2] / "target/debug")).resolve()
 PATIENCE_SECONDS = 120
 
 

@@ -14,7 +14,7 @@ use turmoil::Sim;
 
 use crate::cluster::recorder;
 use crate::hosts::{CLIENTS, Hosts, spawn_clients};
-use crate::{jobs, load, sim};
+use dsync_harness::{jobs, load};
 use dsync_harness::cache::journal::Journal;
 use dsync_harness::cache::test_client::CacheTestClient;
 use dsync_harness::history::SharedHistory;
@@ -110,8 +110,8 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn start(sim: &mut Sim<'_>, hosts: &Hosts, seed: u64) -> Self {
-        let lock_mix = load::Mix { ttl_ms: 15_000, locks: 4, ..sim::Setup::new(seed).mix };
-        let cache_mix = load::cache::Mix { pause_ms: 300, ..sim::CacheSetup::new(seed).mix };
+        let lock_mix = load::Mix { ttl_ms: 15_000, locks: 4, ..crate::Setup::new(seed).mix };
+        let cache_mix = load::cache::Mix { pause_ms: 300, ..crate::CacheSetup::new(seed).mix };
         let journal = Journal::new(|| turmoil::sim_elapsed().unwrap_or_default());
         let this = Self {
             locks: recorder(&Arc::default(), lock_mix),
