@@ -1,7 +1,7 @@
 //! Sets a key, reads it through another node, updates it conditionally, and increments a counter:
 //!
 //! ```text
-//! cargo run -p dsync --example cache -- 127.0.0.1:7001 127.0.0.1:7002
+//! cargo run --example cache -- 127.0.0.1:7001 127.0.0.1:7002
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 

@@ -1,7 +1,7 @@
 //! Acquires a lock, works while holding it, and releases it:
 //!
 //! ```text
-//! cargo run -p dsync --example lock -- 127.0.0.1:8001,127.0.0.1:8002 deploy/prod
+//! cargo run --example lock -- 127.0.0.1:8001,127.0.0.1:8002 deploy/prod
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 

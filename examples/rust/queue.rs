@@ -1,7 +1,7 @@
 //! Pushes a few jobs and works on them until Ctrl-C:
 //!
 //! ```text
-//! cargo run -p dsync --example queue -- 127.0.0.1:9001,127.0.0.1:9002 mails
+//! cargo run --example queue -- 127.0.0.1:9001,127.0.0.1:9002 mails
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 
