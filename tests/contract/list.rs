@@ -43,7 +43,7 @@ fn request_scenarios() -> Vec<Scenario> {
             .with_fault(Follower, Killed)
             .connected_via(Nginx),
         rule!(1, Lock, requests::an_identity_is_reused_for_a_lock).needs(Feature::OwnIdentity),
-        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().include_in_sample(),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().include_in_long_sample(),
         rule!(2, Queue, requests::a_push_is_in_doubt).proxied().connected_via(Haproxy),
         rule!(2, Queue, requests::a_push_is_in_doubt).proxied().connected_via(Nginx),
         rule!(2, Lock, requests::a_grant_is_in_doubt).proxied(),
@@ -121,12 +121,14 @@ fn lock_scenarios() -> Vec<Scenario> {
     vec![
         rule!(7, Lock, waits::a_waiter_is_killed),
         rule!(7, Lock, waits::a_waiter_is_killed).at(AfterTicket),
-        rule!(7, Lock, waits::a_waiter_is_killed).connected_via(BareHaproxy).include_in_sample(),
+        rule!(7, Lock, waits::a_waiter_is_killed)
+            .connected_via(BareHaproxy)
+            .include_in_long_sample(),
         rule!(7, Lock, waits::a_waiter_is_killed).connected_via(BareHaproxy).at(AfterTicket),
         rule!(7, Lock, waits::a_waiter_is_killed).connected_via(Nginx),
         rule!(7, Lock, waits::a_waiter_is_paused),
         rule!(7, Lock, waits::the_asked_lease_begins_with_the_grant).at(Late),
-        rule!(7, Lock, waits::a_wait_is_longer_than_the_lease).include_in_sample(),
+        rule!(7, Lock, waits::a_wait_is_longer_than_the_lease).include_in_long_sample(),
         rule!(8, Lock, grants::a_wait_is_cancelled),
         rule!(8, Lock, grants::a_wait_is_cancelled).connected_via(BareHaproxy),
         rule!(8, Lock, grants::a_wait_is_cancelled_at_its_grant).proxied().include_in_sample(),
@@ -171,7 +173,8 @@ fn page_scenarios() -> Vec<Scenario> {
             rule!(3, Lock, pages::a_page_is_no_grant),
             rule!(5, Lock, pages::a_hold_outlasts_a_page),
             rule!(5, Queue, pages::a_worker_outlasts_a_page),
-            rule!(9, Lock, pages::a_page_is_no_renewal).include_in_sample_if(page == Page::Json),
+            rule!(9, Lock, pages::a_page_is_no_renewal)
+                .include_in_long_sample_if(page == Page::Json),
         ];
         all.extend(scenarios.map(|scenario| scenario.connected_via(Front(page))));
         all.push(
@@ -222,7 +225,9 @@ fn redis_protocol_scenarios() -> Vec<Scenario> {
         rule!(9, Cache, redis::a_holder_is_paused),
         rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Follower, CutOff),
         rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Leader, CutOff),
-        rule!(2, Cache, redis::changes_are_in_doubt).with_fault(Follower, Deaf).include_in_sample(),
+        rule!(2, Cache, redis::changes_are_in_doubt)
+            .with_fault(Follower, Deaf)
+            .include_in_long_sample(),
         rule!(3, Cache, redis::the_cache_is_full).include_in_sample(),
         rule!(6, Cache, redis::keys_have_odd_names).include_in_sample(),
         rule!(8, Cache, redis::a_release_comes_late).include_in_sample(),
@@ -232,7 +237,7 @@ fn redis_protocol_scenarios() -> Vec<Scenario> {
         for victim in [Leader, Follower] {
             for way in [Addresses, Haproxy] {
                 let in_sample = (victim, fault, way) == (Leader, Killed, Addresses);
-                all.push(fails(victim).connected_via(way).include_in_sample_if(in_sample));
+                all.push(fails(victim).connected_via(way).include_in_long_sample_if(in_sample));
             }
         }
     }

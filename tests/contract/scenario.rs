@@ -149,6 +149,10 @@ impl Scenario {
         Self { sample: if in_sample { Some(Tier::Rest) } else { None }, ..self }
     }
 
+    pub(crate) const fn include_in_long_sample(self) -> Self {
+        self.include_in_long_sample_if(true)
+    }
+
     pub(crate) const fn include_in_long_sample_if(self, in_sample: bool) -> Self {
         Self { sample: if in_sample { Some(Tier::Long) } else { None }, ..self }
     }

@@ -85,52 +85,60 @@ async fn no_job_is_lost_when_all_nodes_are_killed_at_once() {
     verify_load(&cluster, load, true).await;
 }
 
-/// If the reply to an auto-acknowledging pop is lost with the leader, the retry must return the
-/// same jobs.
-#[tokio::test]
-async fn auto_acked_jobs_are_delivered_exactly_once_when_leaders_die() {
-    const JOBS: usize = 1_200;
-    let mut cluster = start().await;
-    let client = QueueTestClient::new(cluster.client("hand"), "orders");
-    for some in (0..JOBS).collect::<Vec<_>>().chunks(400) {
-        client.create(some.iter().map(|number| job(&format!("job-{number}"), "x"))).await;
-    }
-    let counts = [(); 6].map(|()| Arc::new(AtomicUsize::new(0)));
-    let takers = counts.iter().cloned().enumerate().map(|(number, count)| {
-        let client = QueueTestClient::new(cluster.client(&format!("taker-{number}")), "orders");
-        tokio::spawn(async move {
-            let mut seen = Vec::new();
-            loop {
-                let pop =
-                    QueueTestClient::pop_command(rand::random(), 1, Duration::from_secs(30), true);
-                let popped = client.execute_pop(pop, Duration::ZERO).await;
-                let Some(one) = popped.jobs.first() else { return seen };
-                seen.push(one.receipt.id.to_string());
-                count.fetch_add(1, Relaxed);
-                sleep(Duration::from_millis(15)).await;
-            }
-        })
-    });
-    let takers: Vec<_> = takers.collect();
-    while takers.iter().any(|taker| !taker.is_finished()) {
-        // Let each consumer make progress between two kills, because a pop with an unknown
-        // outcome is retried for only a few seconds.
-        let before = counts.each_ref().map(|count| count.load(Relaxed));
-        for ((taker, count), before) in takers.iter().zip(&counts).zip(before) {
-            while !taker.is_finished() && count.load(Relaxed) < before + 25 {
-                sleep(Duration::from_millis(10)).await;
-            }
+mod long {
+    use super::*;
+
+    /// If the reply to an auto-acknowledging pop is lost with the leader, the retry must return the
+    /// same jobs.
+    #[tokio::test]
+    async fn auto_acked_jobs_are_delivered_exactly_once_when_leaders_die() {
+        const JOBS: usize = 1_200;
+        let mut cluster = start().await;
+        let client = QueueTestClient::new(cluster.client("hand"), "orders");
+        for some in (0..JOBS).collect::<Vec<_>>().chunks(400) {
+            client.create(some.iter().map(|number| job(&format!("job-{number}"), "x"))).await;
         }
-        let at = cluster.wait_for_leader().await.at;
-        cluster.node(at).kill();
-        cluster.spawn_all().await;
+        let counts = [(); 6].map(|()| Arc::new(AtomicUsize::new(0)));
+        let takers = counts.iter().cloned().enumerate().map(|(number, count)| {
+            let client = QueueTestClient::new(cluster.client(&format!("taker-{number}")), "orders");
+            tokio::spawn(async move {
+                let mut seen = Vec::new();
+                loop {
+                    let pop = QueueTestClient::pop_command(
+                        rand::random(),
+                        1,
+                        Duration::from_secs(30),
+                        true,
+                    );
+                    let popped = client.execute_pop(pop, Duration::ZERO).await;
+                    let Some(one) = popped.jobs.first() else { return seen };
+                    seen.push(one.receipt.id.to_string());
+                    count.fetch_add(1, Relaxed);
+                    sleep(Duration::from_millis(15)).await;
+                }
+            })
+        });
+        let takers: Vec<_> = takers.collect();
+        while takers.iter().any(|taker| !taker.is_finished()) {
+            // Let each consumer make progress between two kills, because a pop with an unknown
+            // outcome is retried for only a few seconds.
+            let before = counts.each_ref().map(|count| count.load(Relaxed));
+            for ((taker, count), before) in takers.iter().zip(&counts).zip(before) {
+                while !taker.is_finished() && count.load(Relaxed) < before + 25 {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            }
+            let at = cluster.wait_for_leader().await.at;
+            cluster.node(at).kill();
+            cluster.spawn_all().await;
+        }
+        let mut seen = Vec::new();
+        for taker in takers {
+            seen.extend(taker.await.unwrap());
+        }
+        let all = seen.len();
+        seen.sort_unstable();
+        seen.dedup();
+        assert_eq!((seen.len(), all), (JOBS, JOBS), "each job once");
     }
-    let mut seen = Vec::new();
-    for taker in takers {
-        seen.extend(taker.await.unwrap());
-    }
-    let all = seen.len();
-    seen.sort_unstable();
-    seen.dedup();
-    assert_eq!((seen.len(), all), (JOBS, JOBS), "each job once");
 }

@@ -69,23 +69,28 @@ async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
     verify_load(&cluster, load, true).await;
 }
 
-/// Q10: nodes come and go under load.
-#[tokio::test]
-async fn three_nodes_become_six_and_three_again_without_losing_jobs() {
-    let (_redis, mut cluster) = start(6).await;
-    for at in 3..6 {
-        cluster.node(at).kill();
+mod long {
+    use super::*;
+
+    /// Q10: nodes come and go under load.
+    #[tokio::test]
+    async fn three_nodes_become_six_and_three_again_without_losing_jobs() {
+        let (_redis, mut cluster) = start(6).await;
+        for at in 3..6 {
+            cluster.node(at).kill();
+        }
+        wait_for_ring(&cluster, 3).await;
+        let load =
+            Load::start(|name| cluster.client(name), &queue(), 5, workload_mix(8_000, false, 4));
+        sleep(Duration::from_secs(1)).await;
+        cluster.spawn_all().await;
+        wait_for_ring(&cluster, 6).await;
+        sleep(Duration::from_secs(1)).await;
+        for at in 3..6 {
+            cluster.node(at).signal(Signal::TERM);
+            assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
+        }
+        wait_for_ring(&cluster, 3).await;
+        verify_load(&cluster, load, false).await;
     }
-    wait_for_ring(&cluster, 3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 5, workload_mix(8_000, false, 4));
-    sleep(Duration::from_secs(1)).await;
-    cluster.spawn_all().await;
-    wait_for_ring(&cluster, 6).await;
-    sleep(Duration::from_secs(1)).await;
-    for at in 3..6 {
-        cluster.node(at).signal(Signal::TERM);
-        assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
-    }
-    wait_for_ring(&cluster, 3).await;
-    verify_load(&cluster, load, false).await;
 }

@@ -88,64 +88,6 @@ fn queue_request(command: Command) -> NodeRequest {
     NodeRequest::Queue { head: RequestHeader::default(), request }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_transaction_replies_stay_within_the_memory_limit() {
-    let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-    let long = "x".repeat(1_024);
-    let names = format!("CLIENT SETNAME {long}\r\nCLIENT SETINFO LIB-NAME {long}\r\nMULTI\r\n");
-    let infos = "CLIENT INFO\r\n".repeat(20_000);
-    flood(
-        &nodes,
-        Role::Lock,
-        "CLIENT INFO",
-        format!("{names}GET k\r\n{infos}EXEC\r\n").into_bytes(),
-    )
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
-    let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-    let sqs = async |action: &str, body: serde_json::Value| {
-        let target = format!("AmazonSQS.{action}");
-        ask_with(
-            nodes.entry_address(),
-            "POST /",
-            &[("X-Amz-Target", &target)],
-            body.to_string().as_bytes(),
-        )
-        .await
-    };
-    // Push through the HTTP API, because SQS clients can send only ten attributes.
-    let headers: serde_json::Value = (0..1_800).map(|at| (format!("{at:x}"), "v")).collect();
-    let job = json!({"jobs": [{"payload": "x", "headers": headers}]}).to_string();
-    for _ in 0..30 {
-        ask_with(nodes.entry_address(), "POST /v1/queue/push-batch/q", &[], job.as_bytes())
-            .await
-            .expect(200);
-    }
-    let poll = |names: usize| {
-        let names: Vec<_> = (0..names).map(|at| format!("{at:x}*")).collect();
-        json!({"QueueUrl": "q", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "MessageAttributeNames": names})
-    };
-    let refused = sqs("ReceiveMessage", poll(5_000)).await.expect(400);
-    assert!(refused.to_string().contains("more than 100 items"), "{refused}");
-    let polls =
-        http_request("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100)).repeat(20);
-    flood(&nodes, Role::Queue, "ReceiveMessage", polls).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn native_protocol_gets_stay_within_the_memory_limit() {
-    flood(
-        &start_with_large_values().await,
-        Role::Lock,
-        "get",
-        native_requests(|at| cache_get_request(keys().skip(at % VALUES).take(1))),
-    )
-    .await;
-}
-
 /// More ways for small requests to use a lot of memory.
 mod long {
     use super::*;
@@ -344,6 +286,65 @@ mod long {
             Role::Queue,
             "full batches",
             native_requests(|at| push(if at < 3 { 99 } else { 1 })),
+        )
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn large_transaction_replies_stay_within_the_memory_limit() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        let long = "x".repeat(1_024);
+        let names = format!("CLIENT SETNAME {long}\r\nCLIENT SETINFO LIB-NAME {long}\r\nMULTI\r\n");
+        let infos = "CLIENT INFO\r\n".repeat(20_000);
+        flood(
+            &nodes,
+            Role::Lock,
+            "CLIENT INFO",
+            format!("{names}GET k\r\n{infos}EXEC\r\n").into_bytes(),
+        )
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        let sqs = async |action: &str, body: serde_json::Value| {
+            let target = format!("AmazonSQS.{action}");
+            ask_with(
+                nodes.entry_address(),
+                "POST /",
+                &[("X-Amz-Target", &target)],
+                body.to_string().as_bytes(),
+            )
+            .await
+        };
+        // Push through the HTTP API, because SQS clients can send only ten attributes.
+        let headers: serde_json::Value = (0..1_800).map(|at| (format!("{at:x}"), "v")).collect();
+        let job = json!({"jobs": [{"payload": "x", "headers": headers}]}).to_string();
+        for _ in 0..30 {
+            ask_with(nodes.entry_address(), "POST /v1/queue/push-batch/q", &[], job.as_bytes())
+                .await
+                .expect(200);
+        }
+        let poll = |names: usize| {
+            let names: Vec<_> = (0..names).map(|at| format!("{at:x}*")).collect();
+            json!({"QueueUrl": "q", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "MessageAttributeNames": names})
+        };
+        let refused = sqs("ReceiveMessage", poll(5_000)).await.expect(400);
+        assert!(refused.to_string().contains("more than 100 items"), "{refused}");
+        let polls =
+            http_request("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100))
+                .repeat(20);
+        flood(&nodes, Role::Queue, "ReceiveMessage", polls).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn native_protocol_gets_stay_within_the_memory_limit() {
+        flood(
+            &start_with_large_values().await,
+            Role::Lock,
+            "get",
+            native_requests(|at| cache_get_request(keys().skip(at % VALUES).take(1))),
         )
         .await;
     }

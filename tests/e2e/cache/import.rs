@@ -128,33 +128,6 @@ async fn assert_complete(cluster: &Cluster, keys: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_release_is_imported_and_then_served_without_redis() {
-    for release in releases_with_cache_in_redis() {
-        let mut nodes = Opened::start(&release, Role::Cache, true).await;
-        wait_for_end(&nodes.cluster, "imported").await;
-        OldCache::of(&nodes.redis.take().unwrap()).assert_deleted();
-        nodes.restart().await;
-
-        let facts = nodes.facts["cache"]["redis"].as_object().unwrap();
-        // The keys with a time to live may have expired since the recording.
-        for (key, fact) in
-            facts.iter().filter(|(key, _)| nodes.facts["ends_after_ms"][key].is_null())
-        {
-            let found = nodes.dsctl_json(&["cache", "get", key]).await;
-            assert_eq!((&found["value"], &found["version"]), (&fact[0], &fact[1]), "{found:#}");
-        }
-        let has_policy = nodes.facts["format"].as_u64() >= Some(3);
-        let usage = nodes.dsctl_json(&["cache", "policy"]).await;
-        assert_eq!(usage["policy"], if has_policy { "evict" } else { "legacy" }, "{release:?}");
-        if has_policy {
-            assert_fence(&nodes.cluster, "fenced", 8).await;
-        }
-        let status = nodes.dsctl_json(&["cluster", "status"]).await.to_string();
-        assert!(!status.contains("Redis"), "{status}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_is_killed_at_each_step() {
     let redis = durable_redis().await;
     OldCache::of(&redis).fill(KEYS, "evict");
@@ -195,21 +168,6 @@ async fn redis_is_killed_at_each_step() {
     wait_for_end(&cluster, "imported").await;
     assert_complete(&cluster, KEYS).await;
     OldCache::of(&redis).assert_deleted();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinel_replaces_the_master_during_the_import() {
-    let keys = 30_000;
-    let mut watched = Watched::start().await;
-    let mut old = OldCache::of(&watched.servers[0]);
-    old.fill(keys, "evict");
-    old.wait_for_replicas(2);
-    let cluster = start(3, watched.env_lines()).await;
-    cluster.wait_until("the claim", async || old.claim()).await;
-    watched.kill9(0);
-    wait_for_end(&cluster, "imported").await;
-    assert_complete(&cluster, keys).await;
-    OldCache::of(&watched.servers[watched.master().unwrap()]).assert_deleted();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -355,5 +313,47 @@ mod long {
             let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
             assert!(peak_kib < budget_kib, "{} has used {peak_kib} KiB", node.name);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_release_is_imported_and_then_served_without_redis() {
+        for release in releases_with_cache_in_redis() {
+            let mut nodes = Opened::start(&release, Role::Cache, true).await;
+            wait_for_end(&nodes.cluster, "imported").await;
+            OldCache::of(&nodes.redis.take().unwrap()).assert_deleted();
+            nodes.restart().await;
+
+            let facts = nodes.facts["cache"]["redis"].as_object().unwrap();
+            // The keys with a time to live may have expired since the recording.
+            for (key, fact) in
+                facts.iter().filter(|(key, _)| nodes.facts["ends_after_ms"][key].is_null())
+            {
+                let found = nodes.dsctl_json(&["cache", "get", key]).await;
+                assert_eq!((&found["value"], &found["version"]), (&fact[0], &fact[1]), "{found:#}");
+            }
+            let has_policy = nodes.facts["format"].as_u64() >= Some(3);
+            let usage = nodes.dsctl_json(&["cache", "policy"]).await;
+            assert_eq!(usage["policy"], if has_policy { "evict" } else { "legacy" }, "{release:?}");
+            if has_policy {
+                assert_fence(&nodes.cluster, "fenced", 8).await;
+            }
+            let status = nodes.dsctl_json(&["cluster", "status"]).await.to_string();
+            assert!(!status.contains("Redis"), "{status}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn sentinel_replaces_the_master_during_the_import() {
+        let keys = 30_000;
+        let mut watched = Watched::start().await;
+        let mut old = OldCache::of(&watched.servers[0]);
+        old.fill(keys, "evict");
+        old.wait_for_replicas(2);
+        let cluster = start(3, watched.env_lines()).await;
+        cluster.wait_until("the claim", async || old.claim()).await;
+        watched.kill9(0);
+        wait_for_end(&cluster, "imported").await;
+        assert_complete(&cluster, keys).await;
+        OldCache::of(&watched.servers[watched.master().unwrap()]).assert_deleted();
     }
 }

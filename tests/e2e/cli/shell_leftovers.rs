@@ -144,28 +144,6 @@ async fn a_job_returns_to_the_queue_if_a_shutdown_terminates_its_awaited_process
 }
 
 #[tokio::test]
-async fn awaited_processes_that_were_killed_do_not_count_as_finished() {
-    let shell = Shell::start();
-    let job = "echo $PPID > guardian; sh step &";
-    let gone = "while kill -0 $(cat pid) 2>/dev/null; do sleep 0.05; done";
-    let suspend = format!("kill -STOP $! && {gone}; kill -CONT $!");
-    let force = "dsctl lock force-release l --reason test --token \
-        $(dsctl lock show l -o json | jq -r '.holders[0].token') >/dev/null";
-    for (verb, cause, expected) in [
-        ("lock run l", force, "80\n1\n"),
-        ("lock run m", "kill -KILL $(cat guardian)", "137\n1\n"),
-        ("lock run n --ttl 5s", &suspend, "80\n1\n"),
-        ("queue work q --lease 5s --max-jobs 1", &suspend, "0\n1\n"),
-    ] {
-        let script = format!(
-            "await said waiting; {cause}; wait -f $!; echo $?; {gone}
-            dsctl queue stats q -o json | jq '.ready + .delayed + .leased'"
-        );
-        run_job(&shell, verb, job, &script, expected).await;
-    }
-}
-
-#[tokio::test]
 async fn the_output_of_a_background_process_is_part_of_the_result() {
     let text = "dsctl queue push q x --id j >/dev/null
         dsctl queue work q --max-jobs 1 --result -- bash -c 'echo text > >(sleep 1; tr a-z A-Z)'
@@ -221,5 +199,31 @@ async fn the_curl_recipes_await_and_stop_background_processes() {
         );
         let run = shell.run(&text).await;
         assert_eq!(run.stdout, format!("{expected}0\nruns\n"), "{recipe}, {action}: {run}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn awaited_processes_that_were_killed_do_not_count_as_finished() {
+        let shell = Shell::start();
+        let job = "echo $PPID > guardian; sh step &";
+        let gone = "while kill -0 $(cat pid) 2>/dev/null; do sleep 0.05; done";
+        let suspend = format!("kill -STOP $! && {gone}; kill -CONT $!");
+        let force = "dsctl lock force-release l --reason test --token \
+        $(dsctl lock show l -o json | jq -r '.holders[0].token') >/dev/null";
+        for (verb, cause, expected) in [
+            ("lock run l", force, "80\n1\n"),
+            ("lock run m", "kill -KILL $(cat guardian)", "137\n1\n"),
+            ("lock run n --ttl 5s", &suspend, "80\n1\n"),
+            ("queue work q --lease 5s --max-jobs 1", &suspend, "0\n1\n"),
+        ] {
+            let script = format!(
+                "await said waiting; {cause}; wait -f $!; echo $?; {gone}
+            dsctl queue stats q -o json | jq '.ready + .delayed + .leased'"
+            );
+            run_job(&shell, verb, job, &script, expected).await;
+        }
     }
 }

@@ -196,58 +196,64 @@ impl Case<'_> {
     }
 }
 
-#[tokio::test]
-async fn lock_run_exits_correctly_and_frees_the_lock_in_every_environment() {
-    let cluster = Cluster::start(1).await;
-    let job = cluster.folder().join("job");
-    let script = "#!/bin/sh\n: > \"$1\"\n[ \"$2\" = stay ] && exec sleep 300\nexit \"$2\"\n";
-    fs::write(&job, script).unwrap();
-    fs::set_permissions(&job, fs::Permissions::from_mode(0o755)).unwrap();
-    let cases = ENVIRONMENTS.iter().flat_map(|place| ENDS.iter().map(move |end| (*place, *end)));
-    let cases = cases.enumerate().map(|(number, (place, end))| {
-        let lock = format!("{}-{number}", place.0);
-        let case = Case { cluster: &cluster, lock, place, end };
-        async move { case.run_and_check().await }
-    });
-    futures::stream::iter(cases).buffer_unordered(6).collect::<Vec<()>>().await;
-}
+mod long {
+    use super::*;
 
-/// Signals a `dsctl` that is waiting for a lock which another client holds.
-#[tokio::test]
-async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
-    let cluster = Cluster::start(1).await;
-    let ran = cluster.folder().join("ran");
-    let run = ["lock", "run", "x", "--ttl", "1h", "--", "touch", ran.to_str().unwrap()];
-    let acquire = ["lock", "acquire", "x", "--ttl", "1h", "--wait", "1h"];
-    let signals =
-        [(Signal::TERM, 143), (Signal::INT, 130), (Signal::KILL, 137), (Signal::STOP, 73)];
-    for (signal, code) in signals {
-        for arguments in [&run[..], &acquire] {
-            let held = cluster.dsctl(&["lock", "acquire", "x", "--ttl", "1h", "-o", "token"]).await;
-            let token = held.expect(0).stdout.trim().to_owned();
-            let mut waiter = dsctl::Background::start(&cluster.endpoints(), arguments);
-            let waiting = async |count: u64| {
-                let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
-                (shown.pointer("/items/0/waiters") == Some(&count.into())).then_some(())
-            };
-            cluster.wait_until("it to wait", async || waiting(1).await).await;
-            let pid = waiter.id();
-            dsync_harness::process::node::send(pid, signal);
-            if signal == Signal::STOP {
-                cluster.wait_until("its lease to end", async || waiting(0).await).await;
+    #[tokio::test]
+    async fn lock_run_exits_correctly_and_frees_the_lock_in_every_environment() {
+        let cluster = Cluster::start(1).await;
+        let job = cluster.folder().join("job");
+        let script = "#!/bin/sh\n: > \"$1\"\n[ \"$2\" = stay ] && exec sleep 300\nexit \"$2\"\n";
+        fs::write(&job, script).unwrap();
+        fs::set_permissions(&job, fs::Permissions::from_mode(0o755)).unwrap();
+        let cases =
+            ENVIRONMENTS.iter().flat_map(|place| ENDS.iter().map(move |end| (*place, *end)));
+        let cases = cases.enumerate().map(|(number, (place, end))| {
+            let lock = format!("{}-{number}", place.0);
+            let case = Case { cluster: &cluster, lock, place, end };
+            async move { case.run_and_check().await }
+        });
+        futures::stream::iter(cases).buffer_unordered(6).collect::<Vec<()>>().await;
+    }
+
+    /// Signals a `dsctl` that is waiting for a lock which another client holds.
+    #[tokio::test]
+    async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
+        let cluster = Cluster::start(1).await;
+        let ran = cluster.folder().join("ran");
+        let run = ["lock", "run", "x", "--ttl", "1h", "--", "touch", ran.to_str().unwrap()];
+        let acquire = ["lock", "acquire", "x", "--ttl", "1h", "--wait", "1h"];
+        let signals =
+            [(Signal::TERM, 143), (Signal::INT, 130), (Signal::KILL, 137), (Signal::STOP, 73)];
+        for (signal, code) in signals {
+            for arguments in [&run[..], &acquire] {
+                let held =
+                    cluster.dsctl(&["lock", "acquire", "x", "--ttl", "1h", "-o", "token"]).await;
+                let token = held.expect(0).stdout.trim().to_owned();
+                let mut waiter = dsctl::Background::start(&cluster.endpoints(), arguments);
+                let waiting = async |count: u64| {
+                    let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
+                    (shown.pointer("/items/0/waiters") == Some(&count.into())).then_some(())
+                };
+                cluster.wait_until("it to wait", async || waiting(1).await).await;
+                let pid = waiter.id();
+                dsync_harness::process::node::send(pid, signal);
+                if signal == Signal::STOP {
+                    cluster.wait_until("its lease to end", async || waiting(0).await).await;
+                }
+                cluster.dsctl(&["lock", "release", "x", "--token", &token]).await.expect(0);
+                if signal == Signal::STOP {
+                    dsync_harness::process::node::send(pid, Signal::CONT);
+                }
+                assert_eq!(waiter.code().await, code, "{arguments:?}");
+                // The waiter asked for a one-hour lease, but a killed waiter only has the short lease
+                // that applies while waiting.
+                let next = ["lock", "acquire", "x", "--wait", "60s", "-o", "token"];
+                let next = cluster.dsctl(&next).await;
+                let token = next.expect(0).stdout.trim().to_owned();
+                cluster.dsctl(&["lock", "release", "x", "--token", &token]).await.expect(0);
+                assert!(!ran.exists(), "it ran without the lock: {arguments:?} {signal:?}");
             }
-            cluster.dsctl(&["lock", "release", "x", "--token", &token]).await.expect(0);
-            if signal == Signal::STOP {
-                dsync_harness::process::node::send(pid, Signal::CONT);
-            }
-            assert_eq!(waiter.code().await, code, "{arguments:?}");
-            // The waiter asked for a one-hour lease, but a killed waiter only has the short lease
-            // that applies while waiting.
-            let next = ["lock", "acquire", "x", "--wait", "60s", "-o", "token"];
-            let next = cluster.dsctl(&next).await;
-            let token = next.expect(0).stdout.trim().to_owned();
-            cluster.dsctl(&["lock", "release", "x", "--token", &token]).await.expect(0);
-            assert!(!ran.exists(), "it ran without the lock: {arguments:?} {signal:?}");
         }
     }
 }

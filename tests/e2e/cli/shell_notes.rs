@@ -25,16 +25,6 @@ async fn wound_wait_and_force_release_name_the_previous_holder() {
 }
 
 #[tokio::test]
-async fn repeated_failures_to_acquire_or_release_a_lock_are_reported() {
-    let shell = Shell::start();
-    let skips = "dsctl lock acquire nightly --ttl 24h --owner ann
-        for pause in 0 0 11; do sleep $pause; dsctl lock run nightly -n -E 0 -- true; done; dsctl lock show nightly";
-    assert_prints(&shell, skips, "3 requests failed to acquire it").await;
-    let late = "for _ in $(seq 60); do dsctl lock release nightly --token 999999 2>/dev/null; done; dsctl doctor cluster -o json";
-    assert_prints(&shell, late, "lock release for nightly from").await;
-}
-
-#[tokio::test]
 async fn doctor_warns_of_a_dead_letter_that_blocks_its_id_unless_the_check_is_skipped() {
     let shell = Shell::start();
     let push = "dsctl queue push q x --id daily --max-attempts 1";
@@ -127,4 +117,18 @@ async fn doctor_ignores_clients_that_disconnect_during_the_tls_handshake() {
     }
     let run = cluster.dsctl(&["doctor", "cluster", "health", "--wait", "45s", "-o", "json"]).await;
     assert!(run.code == 0 && !run.stdout.contains("keeps being refused"), "{run}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn repeated_failures_to_acquire_or_release_a_lock_are_reported() {
+        let shell = Shell::start();
+        let skips = "dsctl lock acquire nightly --ttl 24h --owner ann
+        for pause in 0 0 11; do sleep $pause; dsctl lock run nightly -n -E 0 -- true; done; dsctl lock show nightly";
+        assert_prints(&shell, skips, "3 requests failed to acquire it").await;
+        let late = "for _ in $(seq 60); do dsctl lock release nightly --token 999999 2>/dev/null; done; dsctl doctor cluster -o json";
+        assert_prints(&shell, late, "lock release for nightly from").await;
+    }
 }

@@ -124,17 +124,6 @@ async fn at_a_prompt_only_the_lock_of_another_shell_needs_a_confirmation() {
     assert_prints(&Shell::start(), text, "0\n0\n1\nb\n1\n").await;
 }
 
-/// CI runners give their scripts a terminal.
-#[tokio::test]
-async fn a_script_at_a_terminal_is_neither_asked_nor_confirmed_by_yes() {
-    let text = r#"step 'dsctl lock acquire a --ttl 5m'
-        echo 'dsctl lock release a; exit $?' > job
-        for yes in 0 1; do for job in 'bash job' 'sh -ec ". ./job"' 'dsctl lock release a'; do
-            echo y | DSCTL_YES=$yes script -qec "$job" /dev/null >/dev/null; echo $?
-        done; done"#;
-    assert_prints(&Shell::start(), text, "0\n77\n77\n77\n77\n77\n77\n").await;
-}
-
 /// A shell replaces a subshell with its last command, whose parent is then the main shell.
 #[tokio::test]
 async fn a_refused_sibling_or_parent_leaves_the_lock_of_a_running_subshell_alone() {
@@ -197,4 +186,19 @@ async fn a_release_in_another_container_explains_the_scope_of_an_id() {
         "{container}; for verb in acquire release; do container $verb c --id job7 --owner ci; done"
     );
     assert_prints(&shell, &text, "0\n0\n").await;
+}
+
+mod long {
+    use super::*;
+
+    /// CI runners give their scripts a terminal.
+    #[tokio::test]
+    async fn a_script_at_a_terminal_is_neither_asked_nor_confirmed_by_yes() {
+        let text = r#"step 'dsctl lock acquire a --ttl 5m'
+        echo 'dsctl lock release a; exit $?' > job
+        for yes in 0 1; do for job in 'bash job' 'sh -ec ". ./job"' 'dsctl lock release a'; do
+            echo y | DSCTL_YES=$yes script -qec "$job" /dev/null >/dev/null; echo $?
+        done; done"#;
+        assert_prints(&Shell::start(), text, "0\n77\n77\n77\n77\n77\n77\n").await;
+    }
 }

@@ -139,46 +139,6 @@ async fn holder_token(cluster: &Cluster) -> Value {
     show["holders"][0]["token"].take()
 }
 
-#[tokio::test]
-async fn a_lock_survives_replacing_a_dead_node_and_then_moving_every_node() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
-    let before = holder_token(&cluster).await;
-    cluster.node(2).kill();
-    for at in [2, 0, 1, 2] {
-        let old = cluster.node(at).listen.clone();
-        run_procedure(&mut cluster, at, REPLACED, &[]).await;
-        let new = cluster.node(at).listen.clone();
-        // The new node learns the names behind its PEER_ADDRESSES through discovery. If the next
-        // node moved before that, its old address would count as a fourth node until a restart.
-        let knows_its_peers = async || {
-            let info = dsctl::run(&new, &["node", "info", &new, "-o", "json"]).await.json();
-            info["peers"].as_array()?.iter().all(|peer| peer["node"].is_string()).then_some(())
-        };
-        cluster.wait_until("the new node to greet its peers", knows_its_peers).await;
-        for other in cluster.nodes.iter().filter(|node| node.listen != new) {
-            other.edit_env_file(&old, &new);
-        }
-        assert_eq!(holder_token(&cluster).await, before, "after node {at}");
-    }
-    // After a restart, the nodes find each other through their updated env files.
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_convergence().await;
-    cluster.dsctl(&["lock", "acquire", "next", "--timeout", "20s"]).await.expect(0);
-    assert_eq!(holder_token(&cluster).await, before);
-
-    // A node that starts with an unknown name logs how to replace a lost member.
-    cluster.node(2).kill();
-    cluster.node(2).wipe();
-    let name = cluster.node(2).name.clone();
-    cluster.node(2).edit_env_file(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
-    cluster.node(2).spawn();
-    let told = "If it replaces a lost member, restart it with that member's NODE_ID";
-    let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
-    cluster.wait_until("it to be told its name", says).await;
-}
-
 /// Writes a lock, job or value, retrying until the write is acknowledged.
 async fn write_sample(cluster: &Cluster, role: Role) {
     let put: &[&str] = match role {
@@ -198,43 +158,6 @@ async fn find_sample(cluster: &Cluster, role: Role) -> Option<()> {
     };
     let found = cluster.dsctl(look).await;
     (found.code == 0 && found.stdout.contains("kept")).then_some(())
-}
-
-#[tokio::test]
-async fn a_single_node_of_any_role_can_be_replaced_by_three_new_members() {
-    for role in [Role::Lock, Role::Queue, Role::Cache] {
-        let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
-        let mut cluster =
-            Cluster::prepare(Plan { size: 4, role: Some(role), lines, ..Plan::default() });
-        let join = format!("JOIN={}", cluster.nodes[0].listen);
-        cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
-        cluster.node(0).spawn();
-        cluster.nodes[0].wait_until_logged("dsctl cluster init").await;
-        run_procedure(&mut cluster, 0, FOUNDED, &[]).await;
-        write_sample(&cluster, role).await;
-        cluster.spawn_all().await;
-        let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
-        let newcomers = newcomers.join(" ");
-        let first = cluster.node(0).name.clone();
-        let lock = "--role lock";
-        let ours = &*format!("--role {role}");
-        run_procedure(
-            &mut cluster,
-            0,
-            ADDED,
-            &[("10.0.0.2:8001 10.0.0.3:8001", &newcomers), (lock, ours)],
-        )
-        .await;
-        run_procedure(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
-        assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 77);
-        cluster
-            .wait_until("the data at the new nodes", async || find_sample(&cluster, role).await)
-            .await;
-        let rest = newcomers.replace(' ', ",");
-        Diagnosis::run_command(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
-            .await
-            .expect_healthy();
-    }
 }
 
 async fn check_majority_loss_recovery(role: Role) {
@@ -485,5 +408,87 @@ async fn a_node_keeps_serving_after_its_terminal_is_closed() {
     while is_alive(pid) {
         assert!(Instant::now() < deadline, "it does not stop");
         sleep(Duration::from_millis(50)).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lock_survives_replacing_a_dead_node_and_then_moving_every_node() {
+        let mut cluster = Cluster::start(3).await;
+        cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
+        let before = holder_token(&cluster).await;
+        cluster.node(2).kill();
+        for at in [2, 0, 1, 2] {
+            let old = cluster.node(at).listen.clone();
+            run_procedure(&mut cluster, at, REPLACED, &[]).await;
+            let new = cluster.node(at).listen.clone();
+            // The new node learns the names behind its PEER_ADDRESSES through discovery. If the next
+            // node moved before that, its old address would count as a fourth node until a restart.
+            let knows_its_peers = async || {
+                let info = dsctl::run(&new, &["node", "info", &new, "-o", "json"]).await.json();
+                info["peers"].as_array()?.iter().all(|peer| peer["node"].is_string()).then_some(())
+            };
+            cluster.wait_until("the new node to greet its peers", knows_its_peers).await;
+            for other in cluster.nodes.iter().filter(|node| node.listen != new) {
+                other.edit_env_file(&old, &new);
+            }
+            assert_eq!(holder_token(&cluster).await, before, "after node {at}");
+        }
+        // After a restart, the nodes find each other through their updated env files.
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_convergence().await;
+        cluster.dsctl(&["lock", "acquire", "next", "--timeout", "20s"]).await.expect(0);
+        assert_eq!(holder_token(&cluster).await, before);
+
+        // A node that starts with an unknown name logs how to replace a lost member.
+        cluster.node(2).kill();
+        cluster.node(2).wipe();
+        let name = cluster.node(2).name.clone();
+        cluster.node(2).edit_env_file(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
+        cluster.node(2).spawn();
+        let told = "If it replaces a lost member, restart it with that member's NODE_ID";
+        let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
+        cluster.wait_until("it to be told its name", says).await;
+    }
+
+    #[tokio::test]
+    async fn a_single_node_of_any_role_can_be_replaced_by_three_new_members() {
+        for role in [Role::Lock, Role::Queue, Role::Cache] {
+            let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
+            let mut cluster =
+                Cluster::prepare(Plan { size: 4, role: Some(role), lines, ..Plan::default() });
+            let join = format!("JOIN={}", cluster.nodes[0].listen);
+            cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
+            cluster.node(0).spawn();
+            cluster.nodes[0].wait_until_logged("dsctl cluster init").await;
+            run_procedure(&mut cluster, 0, FOUNDED, &[]).await;
+            write_sample(&cluster, role).await;
+            cluster.spawn_all().await;
+            let newcomers: Vec<_> =
+                cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
+            let newcomers = newcomers.join(" ");
+            let first = cluster.node(0).name.clone();
+            let lock = "--role lock";
+            let ours = &*format!("--role {role}");
+            run_procedure(
+                &mut cluster,
+                0,
+                ADDED,
+                &[("10.0.0.2:8001 10.0.0.3:8001", &newcomers), (lock, ours)],
+            )
+            .await;
+            run_procedure(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
+            assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 77);
+            cluster
+                .wait_until("the data at the new nodes", async || find_sample(&cluster, role).await)
+                .await;
+            let rest = newcomers.replace(' ', ",");
+            Diagnosis::run_command(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
+                .await
+                .expect_healthy();
+        }
     }
 }

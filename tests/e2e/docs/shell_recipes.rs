@@ -45,35 +45,6 @@ fn recorded_runs(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_cron_recipe_runs_its_job_on_only_one_host() {
-    let (cluster, commands) = set_up_recipe("--hold-at-least").await;
-    for host in 0..3 {
-        let run = run_shell(&cluster, &commands).await;
-        run.expect(0);
-        assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("", ""), "host {host}");
-    }
-    assert_eq!(
-        recorded_runs(&cluster).len(),
-        1,
-        "the first host is done, and the lock is still held"
-    );
-    // A command that cannot start does not keep the lock, and a failed command keeps its exit code.
-    let never = ["lock", "run", "y", "--hold-at-least", "1h", "--", "/nonexistent"];
-    cluster.dsctl(&never).await.expect(127);
-    cluster.dsctl(&["lock", "run", "y", "-n", "-E", "9", "--", "false"]).await.expect(1);
-    // The lock is freed after `--hold-at-least`. Both durations must outlast a stall on a busy
-    // machine.
-    let short = ["lock", "run", "z", "--ttl", "5s", "--hold-at-least", "8", "--", "true"];
-    cluster.dsctl(&short).await.expect(0);
-    cluster.dsctl(&["lock", "acquire", "z", "-n", "-E", "9"]).await.expect(9);
-    cluster.dsctl(&["lock", "acquire", "z", "-w", "60"]).await.expect(0);
-    // The lock is freed at that time even if its lease is longer.
-    let long = ["lock", "run", "v", "--ttl", "10m", "--hold-at-least", "1", "--", "true"];
-    cluster.dsctl(&long).await.expect(0);
-    cluster.dsctl(&["lock", "acquire", "v", "-w", "60"]).await.expect(0);
-}
-
-#[tokio::test]
 async fn the_cron_recipe_stops_a_background_process_that_never_ends() {
     let (cluster, commands) = set_up_recipe("--hold-at-least").await;
     fs::write(cluster.folder().join("report.sh"), "#!/bin/sh\nsleep 300 &\n").unwrap();
@@ -147,4 +118,37 @@ async fn the_curl_recipe_reports_an_unreachable_redis() {
     fs::write(cluster.folder().join("script"), script).unwrap();
     let run = run_shell(&cluster, "bash script").await;
     assert!(run.expect(1).stderr.contains("cannot be reached"), "{run}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_cron_recipe_runs_its_job_on_only_one_host() {
+        let (cluster, commands) = set_up_recipe("--hold-at-least").await;
+        for host in 0..3 {
+            let run = run_shell(&cluster, &commands).await;
+            run.expect(0);
+            assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("", ""), "host {host}");
+        }
+        assert_eq!(
+            recorded_runs(&cluster).len(),
+            1,
+            "the first host is done, and the lock is still held"
+        );
+        // A command that cannot start does not keep the lock, and a failed command keeps its exit code.
+        let never = ["lock", "run", "y", "--hold-at-least", "1h", "--", "/nonexistent"];
+        cluster.dsctl(&never).await.expect(127);
+        cluster.dsctl(&["lock", "run", "y", "-n", "-E", "9", "--", "false"]).await.expect(1);
+        // The lock is freed after `--hold-at-least`. Both durations must outlast a stall on a busy
+        // machine.
+        let short = ["lock", "run", "z", "--ttl", "5s", "--hold-at-least", "8", "--", "true"];
+        cluster.dsctl(&short).await.expect(0);
+        cluster.dsctl(&["lock", "acquire", "z", "-n", "-E", "9"]).await.expect(9);
+        cluster.dsctl(&["lock", "acquire", "z", "-w", "60"]).await.expect(0);
+        // The lock is freed at that time even if its lease is longer.
+        let long = ["lock", "run", "v", "--ttl", "10m", "--hold-at-least", "1", "--", "true"];
+        cluster.dsctl(&long).await.expect(0);
+        cluster.dsctl(&["lock", "acquire", "v", "-w", "60"]).await.expect(0);
+    }
 }

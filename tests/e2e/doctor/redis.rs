@@ -103,26 +103,6 @@ async fn memory_that_waiting_jobs_have_reserved_is_diagnosed() {
 }
 
 #[tokio::test]
-async fn a_frozen_or_killed_redis_is_diagnosed() {
-    let mut redis = Redis::start(durable_redis_plan()).await;
-    let mut cluster = prepare_nodes(redis.port());
-    start(&mut cluster).await;
-    redis.suspend();
-    let report = Diagnosis::of(&cluster.endpoints()).await;
-    redis.resume();
-    report.expect("failed", "DS-REDIS-001", "node-queue-1");
-    redis.kill9();
-    Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-001", "node-queue-1");
-    assert_eq!(
-        Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "network"])
-            .await
-            .verdict,
-        "healthy",
-        "the network is well"
-    );
-}
-
-#[tokio::test]
 async fn nodes_pointed_at_a_replica_are_diagnosed() {
     let master = Redis::start(durable_redis_plan()).await;
     let replica = Redis::start(replica_of(master.port())).await;
@@ -268,29 +248,6 @@ async fn redis_data_loss_is_diagnosed() {
     Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
 }
 
-/// The server that the node's settings name stays healthy. Another master fails.
-#[tokio::test]
-async fn an_unresponsive_redis_cluster_master_is_diagnosed() {
-    let mut shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
-    let at = shards.master_of("dsync:formats").expect("a master");
-    let lines = format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[(at + 1) % 3].port());
-    let role = Some(Role::Queue);
-    let mut cluster = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
-    start(&mut cluster).await;
-    let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
-    let master = &mut shards.servers[at];
-    let summary =
-        format!("the master 127.0.0.1:{} of the Redis Cluster does not answer", master.port());
-    master.suspend();
-    wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
-    let upgrade = cluster.dsctl(&["cluster", "upgrade"]).await;
-    assert!(upgrade.code == 69 && upgrade.stderr.contains(&summary), "{upgrade}");
-    master.kill9();
-    wait_for_fresh_observations().await;
-    wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
-}
-
 #[tokio::test]
 async fn a_sentinel_port_configured_as_redis_is_diagnosed() {
     let redis = Redis::start(durable_redis_plan()).await;
@@ -324,5 +281,52 @@ mod basic {
         let report = Diagnosis::of(&cluster.endpoints()).await;
         report.expect("failed", "DS-REDIS-003", "node-queue-1");
         assert!(!report.run.stdout.contains("wrong"), "no password in a report: {}", report.run);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frozen_or_killed_redis_is_diagnosed() {
+        let mut redis = Redis::start(durable_redis_plan()).await;
+        let mut cluster = prepare_nodes(redis.port());
+        start(&mut cluster).await;
+        redis.suspend();
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        redis.resume();
+        report.expect("failed", "DS-REDIS-001", "node-queue-1");
+        redis.kill9();
+        Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-001", "node-queue-1");
+        assert_eq!(
+            Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "network"])
+                .await
+                .verdict,
+            "healthy",
+            "the network is well"
+        );
+    }
+
+    /// The server that the node's settings name stays healthy. Another master fails.
+    #[tokio::test]
+    async fn an_unresponsive_redis_cluster_master_is_diagnosed() {
+        let mut shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
+        let at = shards.master_of("dsync:formats").expect("a master");
+        let lines = format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[(at + 1) % 3].port());
+        let role = Some(Role::Queue);
+        let mut cluster = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+        start(&mut cluster).await;
+        let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+        Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
+        let master = &mut shards.servers[at];
+        let summary =
+            format!("the master 127.0.0.1:{} of the Redis Cluster does not answer", master.port());
+        master.suspend();
+        wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
+        let upgrade = cluster.dsctl(&["cluster", "upgrade"]).await;
+        assert!(upgrade.code == 69 && upgrade.stderr.contains(&summary), "{upgrade}");
+        master.kill9();
+        wait_for_fresh_observations().await;
+        wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
     }
 }

@@ -73,13 +73,6 @@ async fn check_jobs_of_dead_worker(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn one_command_frees_the_jobs_of_a_dead_worker_on_both_stores() {
-    let redis = Redis::start(durable_redis_plan()).await;
-    let (on_raft, on_redis) = tokio::join!(machines::start(3, ""), start_healthy(&redis));
-    tokio::join!(check_jobs_of_dead_worker(&on_raft), check_jobs_of_dead_worker(&on_redis));
-}
-
-#[tokio::test]
 async fn sessions_that_large_values_evict_are_named_with_those_values() {
     let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB").await;
     let mut client = Resp::open(&cluster.nodes[0].listen).await;
@@ -116,5 +109,12 @@ mod long {
         client.pipeline(&["RPOP queue:default".to_owned()]).await;
         let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
         Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
+    }
+
+    #[tokio::test]
+    async fn one_command_frees_the_jobs_of_a_dead_worker_on_both_stores() {
+        let redis = Redis::start(durable_redis_plan()).await;
+        let (on_raft, on_redis) = tokio::join!(machines::start(3, ""), start_healthy(&redis));
+        tokio::join!(check_jobs_of_dead_worker(&on_raft), check_jobs_of_dead_worker(&on_redis));
     }
 }

@@ -103,14 +103,18 @@ mod basic {
     }
 }
 
-#[tokio::test]
-async fn a_repeated_load_gets_the_ticket_of_its_first_attempt() {
-    let dev = Dev::start();
-    let load = async |key| {
-        let headers = [("Idempotency-Key", key)];
-        ask_with(&dev.cache, "POST /v1/cache/load/k?lease=1h", &headers, b"").await.expect(200)
-    };
-    let (first, again) = (load("mine").await, load("mine").await);
-    assert_eq!((&again["result"], &again["ticket"]), (&json!("load"), &first["ticket"]));
-    assert_eq!(load("another").await["result"], "busy");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_repeated_load_gets_the_ticket_of_its_first_attempt() {
+        let dev = Dev::start();
+        let load = async |key| {
+            let headers = [("Idempotency-Key", key)];
+            ask_with(&dev.cache, "POST /v1/cache/load/k?lease=1h", &headers, b"").await.expect(200)
+        };
+        let (first, again) = (load("mine").await, load("mine").await);
+        assert_eq!((&again["result"], &again["ticket"]), (&json!("load"), &first["ticket"]));
+        assert_eq!(load("another").await["result"], "busy");
+    }
 }

@@ -80,11 +80,6 @@ async fn check_empty_poll_consumes_no_jobs(store: Store) {
     assert!(jobs.iter().all(|job| job.get("attempts") == Some(&json!(0))), "{jobs:?}");
 }
 
-#[tokio::test]
-async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_raft() {
-    check_empty_poll_consumes_no_jobs(Store::Raft).await;
-}
-
 /// A script whose command suspends the node, and exits as soon as a renewal is in flight.
 const KEEP: &str = r#"
 source <(awk '/^```/ { code = /^```bash/; next } code' "$1")
@@ -95,25 +90,30 @@ job() { kill -STOP "$1"; : >frozen; until [[ -e renewing ]]; do sleep 0.1; done;
 keep "lock/renew/x?token=$(field .token)&ttl=5m" job "$3"
 "#;
 
-#[tokio::test]
-async fn the_recipe_returns_the_exit_code_of_a_command_that_ends_while_a_renewal_hangs() {
-    let cluster = Cluster::start(1).await;
-    let node = &cluster.nodes[0];
-    let mut bash = Command::new("bash");
-    bash.args(["-c", KEEP, "keep"])
-        .arg(root().join("docs/clients/curl.md"))
-        .current_dir(cluster.folder());
-    bash.args([&node.listen, &node.pid().unwrap().to_string()]);
-    let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
-    node.signal(Signal::CONT);
-    assert_eq!(run.status.code(), Some(7), "{run:?}");
-}
-
 mod long {
     use super::*;
 
     #[tokio::test]
     async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_redis() {
         check_empty_poll_consumes_no_jobs(Store::Redis).await;
+    }
+
+    #[tokio::test]
+    async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_raft() {
+        check_empty_poll_consumes_no_jobs(Store::Raft).await;
+    }
+
+    #[tokio::test]
+    async fn the_recipe_returns_the_exit_code_of_a_command_that_ends_while_a_renewal_hangs() {
+        let cluster = Cluster::start(1).await;
+        let node = &cluster.nodes[0];
+        let mut bash = Command::new("bash");
+        bash.args(["-c", KEEP, "keep"])
+            .arg(root().join("docs/clients/curl.md"))
+            .current_dir(cluster.folder());
+        bash.args([&node.listen, &node.pid().unwrap().to_string()]);
+        let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
+        node.signal(Signal::CONT);
+        assert_eq!(run.status.code(), Some(7), "{run:?}");
     }
 }

@@ -203,44 +203,6 @@ async fn a_node_rejects_requests_for_unknown_host_names() {
     }
 }
 
-#[tokio::test]
-async fn slow_and_idle_connections_are_closed() {
-    let limits = "GREET_TIMEOUT_MS=500\nIDLE_TIMEOUT_MS=2000\nWRITE_STALL_MS=500";
-    let cluster = start_node(limits).await;
-    let address = &cluster.nodes[0].listen;
-    let half_a_head = send_raw(address, b"GET /livez HTTP/1.1\r\nHost");
-    let silent = async {
-        let mut web = Web::open(address).await;
-        web.send_request("GET /livez", &[], b"").await;
-        web.read_response().await.unwrap();
-        web.end().await
-    };
-    // This request waits for longer than the handshake and write timeouts.
-    let patient = async {
-        ask(address, "POST /v1/lock/acquire/held?ttl=1m", b"").await.expect(200);
-        let mut web = Web::open(address).await;
-        web.send_request("POST /v1/lock/acquire/held?wait=1s", &[], b"").await;
-        web.read_response().await.unwrap().expect(423);
-        web.end().await
-    };
-    let second_half = async {
-        let mut web = Web::open(address).await;
-        web.send_request("GET /livez", &[], b"").await;
-        web.read_response().await.unwrap();
-        web.send(b"GET /livez HTTP/1.1\r\nHost").await;
-        web.end().await
-    };
-    let half_a_body = async {
-        let head = "POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\n{";
-        send_raw(address, head.as_bytes()).await
-    };
-    let (first, silent, patient, second, body) =
-        tokio::join!(half_a_head, silent, patient, second_half, half_a_body);
-    assert_eq!([first, silent, patient, second], [const { String::new() }; 4]);
-    assert!(!body.contains("200 OK"), "{body}");
-    ask(address, "POST /v1/lock/acquire/a", b"").await.expect(200);
-}
-
 /// A web page open in a developer's browser must not be able to control a node on the same machine.
 #[tokio::test]
 async fn cross_origin_and_dns_rebinding_requests_are_rejected() {
@@ -258,4 +220,46 @@ async fn cross_origin_and_dns_rebinding_requests_are_rejected() {
     ask(address, "GET /v1/lock/show/a", b"").await.expect(404);
     let own = format!("http://{address}");
     ask_with(address, line, &[("Origin", &own)], b"").await.expect(200);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_and_idle_connections_are_closed() {
+        let limits = "GREET_TIMEOUT_MS=500\nIDLE_TIMEOUT_MS=2000\nWRITE_STALL_MS=500";
+        let cluster = start_node(limits).await;
+        let address = &cluster.nodes[0].listen;
+        let half_a_head = send_raw(address, b"GET /livez HTTP/1.1\r\nHost");
+        let silent = async {
+            let mut web = Web::open(address).await;
+            web.send_request("GET /livez", &[], b"").await;
+            web.read_response().await.unwrap();
+            web.end().await
+        };
+        // This request waits for longer than the handshake and write timeouts.
+        let patient = async {
+            ask(address, "POST /v1/lock/acquire/held?ttl=1m", b"").await.expect(200);
+            let mut web = Web::open(address).await;
+            web.send_request("POST /v1/lock/acquire/held?wait=1s", &[], b"").await;
+            web.read_response().await.unwrap().expect(423);
+            web.end().await
+        };
+        let second_half = async {
+            let mut web = Web::open(address).await;
+            web.send_request("GET /livez", &[], b"").await;
+            web.read_response().await.unwrap();
+            web.send(b"GET /livez HTTP/1.1\r\nHost").await;
+            web.end().await
+        };
+        let half_a_body = async {
+            let head = "POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\n{";
+            send_raw(address, head.as_bytes()).await
+        };
+        let (first, silent, patient, second, body) =
+            tokio::join!(half_a_head, silent, patient, second_half, half_a_body);
+        assert_eq!([first, silent, patient, second], [const { String::new() }; 4]);
+        assert!(!body.contains("200 OK"), "{body}");
+        ask(address, "POST /v1/lock/acquire/a", b"").await.expect(200);
+    }
 }

@@ -117,16 +117,6 @@ async fn check_frozen_node(store: Store) {
 }
 
 #[tokio::test]
-async fn requests_that_waited_in_a_frozen_node_have_no_second_effect_on_raft() {
-    check_frozen_node(Store::Raft).await;
-}
-
-#[tokio::test]
-async fn requests_that_waited_in_a_frozen_node_have_no_second_effect_on_redis() {
-    check_frozen_node(Store::Redis).await;
-}
-
-#[tokio::test]
 async fn a_change_that_expires_on_its_way_to_redis_is_not_executed() {
     let redis = Redis::start(RedisPlan::default()).await;
     let mut ports = dsync_harness::process::ports::Ports::claim();
@@ -151,4 +141,18 @@ async fn a_change_that_expires_on_its_way_to_redis_is_not_executed() {
     // The held call may be on an older connection than that push.
     sleep(Duration::from_millis(500)).await;
     assert_eq!(user.stats().await.paused, None);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_that_waited_in_a_frozen_node_have_no_second_effect_on_raft() {
+        check_frozen_node(Store::Raft).await;
+    }
+
+    #[tokio::test]
+    async fn requests_that_waited_in_a_frozen_node_have_no_second_effect_on_redis() {
+        check_frozen_node(Store::Redis).await;
+    }
 }

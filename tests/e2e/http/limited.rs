@@ -263,39 +263,43 @@ async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
     assert_eq!(fetch_pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
 }
 
-/// Kills the Redis of a queue node, and checks that errors reveal its address only to a token
-/// without a prefix.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_hide_the_redis_address_from_prefix_tokens() {
-    let push = "POST /v1/queue/push/web/q < job";
-    let requests = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
-    let folder = TempDir::new().unwrap();
-    let (tokens, token) = create_token(&folder).await;
-    let mut redis = Redis::start(RedisPlan::default()).await;
-    let port = redis.port();
-    let lines =
-        format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
-    let mut node =
-        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
-    node.spawn_all().await;
-    let limited = Caller { node: node.endpoints(), token };
-    let admin =
-        Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
-    wait_until("the node to serve", async || {
-        tokio::net::TcpStream::connect(&limited.node).await.ok()?;
-        (limited.ask(push).await.status < 300).then_some(())
-    })
-    .await;
-    redis.kill9();
+mod long {
+    use super::*;
 
-    let address = format!("127.0.0.1:{port}");
-    let hides = async |request: &&str| {
-        wait_until("an error with the address", async || {
-            let (told, hidden) = tokio::join!(admin.ask(request), limited.ask(request));
-            assert!(!hidden.text().contains(&address), "{request}: {}", hidden.text());
-            (told.text().contains(&address) && hidden.status == told.status).then_some(())
+    /// Kills the Redis of a queue node, and checks that errors reveal its address only to a token
+    /// without a prefix.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn errors_hide_the_redis_address_from_prefix_tokens() {
+        let push = "POST /v1/queue/push/web/q < job";
+        let requests = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
+        let folder = TempDir::new().unwrap();
+        let (tokens, token) = create_token(&folder).await;
+        let mut redis = Redis::start(RedisPlan::default()).await;
+        let port = redis.port();
+        let lines =
+            format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
+        let mut node =
+            Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
+        node.spawn_all().await;
+        let limited = Caller { node: node.endpoints(), token };
+        let admin =
+            Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
+        wait_until("the node to serve", async || {
+            tokio::net::TcpStream::connect(&limited.node).await.ok()?;
+            (limited.ask(push).await.status < 300).then_some(())
         })
         .await;
-    };
-    futures::future::join_all(requests.iter().map(hides)).await;
+        redis.kill9();
+
+        let address = format!("127.0.0.1:{port}");
+        let hides = async |request: &&str| {
+            wait_until("an error with the address", async || {
+                let (told, hidden) = tokio::join!(admin.ask(request), limited.ask(request));
+                assert!(!hidden.text().contains(&address), "{request}: {}", hidden.text());
+                (told.text().contains(&address) && hidden.status == told.status).then_some(())
+            })
+            .await;
+        };
+        futures::future::join_all(requests.iter().map(hides)).await;
+    }
 }

@@ -170,28 +170,6 @@ async fn two_hosts_with_the_same_idempotency_key_do_not_share_a_lock() {
     assert_eq!([from("127.0.0.1"), from("127.0.0.1"), from("127.0.0.2")], ["200", "200", "423"]);
 }
 
-/// A retried renewal reports the current state, and an expired wait is reported as a timeout rather
-/// than as a lost session.
-#[tokio::test]
-async fn retried_renewals_and_expired_waits_report_the_current_state() {
-    let dev = Dev::start();
-    // The lease must last until the first renewal, even if the test or the node stalls.
-    let token = acquire_token(&dev.lock, "a", "ttl=4s").await;
-    let renew = format!("POST /v1/lock/renew/a?token={token}");
-    let again = async || ask_with(&dev.lock, &renew, &[("Idempotency-Key", "one")], b"").await;
-    again().await.expect(200);
-    let held = ask(&dev.lock, "POST /v1/lock/acquire/a?wait=20s", b"").await.expect(200);
-    assert_ne!(held["token"], token);
-    again().await.expect(409);
-    for _ in 0..4 {
-        let line = "POST /v1/lock/acquire/a?ttl=3s&wait=1s";
-        assert_eq!(ask(&dev.lock, line, b"").await.expect(423)["code"], "timeout");
-    }
-    let mut web = Web::open(&dev.lock).await;
-    web.send_request("GET /v1/lock/events?from=99999999.0", &[], b"").await;
-    web.read_until("event: gap").await;
-}
-
 #[tokio::test]
 async fn an_event_stream_resumes_from_last_event_id() {
     let dev = Dev::start();
@@ -290,5 +268,31 @@ mod basic {
         let released = post(&format!("release/deploy/prod?token={newer}")).await.expect(200);
         assert_eq!((&released["released"], &released["remaining"]), (&json!(true), &json!(0)));
         assert_eq!(get("show/deploy/prod").await.expect(404)["code"], "not_found");
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// A retried renewal reports the current state, and an expired wait is reported as a timeout rather
+    /// than as a lost session.
+    #[tokio::test]
+    async fn retried_renewals_and_expired_waits_report_the_current_state() {
+        let dev = Dev::start();
+        // The lease must last until the first renewal, even if the test or the node stalls.
+        let token = acquire_token(&dev.lock, "a", "ttl=4s").await;
+        let renew = format!("POST /v1/lock/renew/a?token={token}");
+        let again = async || ask_with(&dev.lock, &renew, &[("Idempotency-Key", "one")], b"").await;
+        again().await.expect(200);
+        let held = ask(&dev.lock, "POST /v1/lock/acquire/a?wait=20s", b"").await.expect(200);
+        assert_ne!(held["token"], token);
+        again().await.expect(409);
+        for _ in 0..4 {
+            let line = "POST /v1/lock/acquire/a?ttl=3s&wait=1s";
+            assert_eq!(ask(&dev.lock, line, b"").await.expect(423)["code"], "timeout");
+        }
+        let mut web = Web::open(&dev.lock).await;
+        web.send_request("GET /v1/lock/events?from=99999999.0", &[], b"").await;
+        web.read_until("event: gap").await;
     }
 }

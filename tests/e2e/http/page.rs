@@ -15,33 +15,8 @@ fn run_browser_tests(class: &str) {
 }
 
 #[test]
-fn the_page_shows_the_current_locks_jobs_and_keys() {
-    run_browser_tests("test_page.Views");
-}
-
-#[test]
-fn each_page_action_asks_for_confirmation_once_and_makes_one_call() {
-    run_browser_tests("test_page.Acts");
-}
-
-#[test]
-fn the_page_escapes_user_markup_and_is_accessible() {
-    run_browser_tests("test_page.Texts");
-}
-
-#[test]
-fn a_closed_cluster_requires_a_token_for_the_page() {
-    run_browser_tests("test_page.Closed");
-}
-
-#[test]
 fn the_page_lists_stuck_work_and_can_unblock_it() {
     run_browser_tests("test_work.Stuck");
-}
-
-#[test]
-fn the_page_shows_the_failure_cause_kind_and_latest_payload_of_jobs() {
-    run_browser_tests("test_work.Jobs");
 }
 
 mod long {
@@ -60,5 +35,30 @@ mod long {
     #[test]
     fn figures_come_first_on_the_page_and_suggested_fixes_are_collapsed() {
         run_browser_tests("test_work.Findings");
+    }
+
+    #[test]
+    fn the_page_shows_the_current_locks_jobs_and_keys() {
+        run_browser_tests("test_page.Views");
+    }
+
+    #[test]
+    fn each_page_action_asks_for_confirmation_once_and_makes_one_call() {
+        run_browser_tests("test_page.Acts");
+    }
+
+    #[test]
+    fn the_page_escapes_user_markup_and_is_accessible() {
+        run_browser_tests("test_page.Texts");
+    }
+
+    #[test]
+    fn a_closed_cluster_requires_a_token_for_the_page() {
+        run_browser_tests("test_page.Closed");
+    }
+
+    #[test]
+    fn the_page_shows_the_failure_cause_kind_and_latest_payload_of_jobs() {
+        run_browser_tests("test_work.Jobs");
     }
 }

@@ -283,20 +283,24 @@ async fn nginx_keeps_serving_after_every_node_has_recently_failed() {
     }
 }
 
-#[tokio::test]
-async fn a_closed_cluster_is_reachable_with_the_documented_proxy_settings() {
-    let cluster = Cluster::start_plan(closed_plan("")).await;
-    let token = format!("Bearer {}", secret().token(Right::Writer).expose());
-    for kind in BOTH {
-        let proxy = start_proxy_for_closed_cluster(kind, &cluster).await;
-        let line = format!("POST /v1/lock/acquire/{kind:?}");
-        ask(&proxy.address, &line, b"").await.expect(401);
-        ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
-        // The wait spans three health checks of each node. If they failed, HAProxy would end it.
-        let wait = format!("{line}?wait=4s");
-        ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
-        wait_until_ready(&proxy.address).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_closed_cluster_is_reachable_with_the_documented_proxy_settings() {
+        let cluster = Cluster::start_plan(closed_plan("")).await;
+        let token = format!("Bearer {}", secret().token(Right::Writer).expose());
+        for kind in BOTH {
+            let proxy = start_proxy_for_closed_cluster(kind, &cluster).await;
+            let line = format!("POST /v1/lock/acquire/{kind:?}");
+            ask(&proxy.address, &line, b"").await.expect(401);
+            ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
+            // The wait spans three health checks of each node. If they failed, HAProxy would end it.
+            let wait = format!("{line}?wait=4s");
+            ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
+            wait_until_ready(&proxy.address).await;
+        }
+        let proxy = start_proxy_for_closed_cluster(Balancer::HaproxyTcp, &cluster).await;
+        dsctl::run(&proxy.address, &["lock", "acquire", "tcp"]).await.expect(0);
     }
-    let proxy = start_proxy_for_closed_cluster(Balancer::HaproxyTcp, &cluster).await;
-    dsctl::run(&proxy.address, &["lock", "acquire", "tcp"]).await.expect(0);
 }

@@ -180,38 +180,6 @@ impl Drop for Worker {
     }
 }
 
-#[tokio::test]
-async fn a_celery_chain_survives_an_outage_between_two_of_its_tasks() {
-    let mut nodes = Nodes::start(Role::Queue, Store::Raft, 1).await;
-    let steps = TempDir::new().unwrap();
-    let [notes, log] = ["notes", "log"].map(|name| steps.path().join(name));
-    let url = format!("http://{}", nodes.addresses()[0]);
-    let workshop = |arguments: &[&str]| {
-        let mut command = isolated_python();
-        command.args(arguments).env("NODE", &url).env("STEPS", steps.path());
-        command.envs([("OPTIONS", "{}"), ("SETTINGS", "{}"), ("C_FORCE_ROOT", "1")]);
-        command
-    };
-    let mut worker = workshop(&["-m", "celery", "-A", "workshop", "worker", "--concurrency", "1"]);
-    let _worker =
-        Worker(worker.stderr(File::create(&log).unwrap()).process_group(0).spawn().unwrap());
-    let send = "from workshop import *; (slow.si('slow', 'done') | note.si('next')).delay()";
-    assert_succeeds(workshop(&["-c", send])).await;
-    let wait_for = async |cluster: &Cluster, file: &Path, text: &str| {
-        let has_text = async || fs::read_to_string(file).ok()?.contains(text).then_some(());
-        cluster.wait_until(text, has_text).await;
-    };
-    wait_for(&nodes.cluster, &notes, "slow begun").await;
-    nodes.cluster.node(0).kill();
-    fs::write(steps.path().join("slow.go"), "").unwrap();
-    // By default, Celery gives up after three retries.
-    for retry in 1..=4 {
-        wait_for(&nodes.cluster, &log, &format!("({retry}/")).await;
-    }
-    nodes.cluster.node(0).spawn();
-    wait_for(&nodes.cluster, &notes, "next").await;
-}
-
 /// Returns a Python command with the environment of the example Celery app, `shop.py`.
 fn celery_app_command(address: &str, done: &Path, arguments: &[&str]) -> Command {
     let mut command = isolated_python();
@@ -260,11 +228,6 @@ async fn check_celery_survives_crashes(store: Store) {
     }
 }
 
-#[tokio::test]
-async fn celery_runs_every_task_despite_worker_and_node_crashes_on_raft() {
-    check_celery_survives_crashes(Store::Raft).await;
-}
-
 mod long {
     use super::*;
 
@@ -295,5 +258,43 @@ mod long {
     #[tokio::test]
     async fn celery_runs_every_task_despite_worker_and_node_crashes_on_redis() {
         check_celery_survives_crashes(Store::Redis).await;
+    }
+
+    #[tokio::test]
+    async fn a_celery_chain_survives_an_outage_between_two_of_its_tasks() {
+        let mut nodes = Nodes::start(Role::Queue, Store::Raft, 1).await;
+        let steps = TempDir::new().unwrap();
+        let [notes, log] = ["notes", "log"].map(|name| steps.path().join(name));
+        let url = format!("http://{}", nodes.addresses()[0]);
+        let workshop = |arguments: &[&str]| {
+            let mut command = isolated_python();
+            command.args(arguments).env("NODE", &url).env("STEPS", steps.path());
+            command.envs([("OPTIONS", "{}"), ("SETTINGS", "{}"), ("C_FORCE_ROOT", "1")]);
+            command
+        };
+        let mut worker =
+            workshop(&["-m", "celery", "-A", "workshop", "worker", "--concurrency", "1"]);
+        let _worker =
+            Worker(worker.stderr(File::create(&log).unwrap()).process_group(0).spawn().unwrap());
+        let send = "from workshop import *; (slow.si('slow', 'done') | note.si('next')).delay()";
+        assert_succeeds(workshop(&["-c", send])).await;
+        let wait_for = async |cluster: &Cluster, file: &Path, text: &str| {
+            let has_text = async || fs::read_to_string(file).ok()?.contains(text).then_some(());
+            cluster.wait_until(text, has_text).await;
+        };
+        wait_for(&nodes.cluster, &notes, "slow begun").await;
+        nodes.cluster.node(0).kill();
+        fs::write(steps.path().join("slow.go"), "").unwrap();
+        // By default, Celery gives up after three retries.
+        for retry in 1..=4 {
+            wait_for(&nodes.cluster, &log, &format!("({retry}/")).await;
+        }
+        nodes.cluster.node(0).spawn();
+        wait_for(&nodes.cluster, &notes, "next").await;
+    }
+
+    #[tokio::test]
+    async fn celery_runs_every_task_despite_worker_and_node_crashes_on_raft() {
+        check_celery_survives_crashes(Store::Raft).await;
     }
 }

@@ -79,35 +79,41 @@ async fn restarting_a_single_idle_node_does_not_extend_leases() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarting_an_idle_cluster_does_not_extend_leases_even_if_the_leader_stops_last() {
-    let mut lease = Lease::begin(Role::Lock, 3, LONG_LEASE_SECS).await;
-    lease.let_time_pass(IDLE_MS).await;
-    let left = lease.remaining_ms().await;
-    assert_eq!(lease.cluster.stop_all().await, [0, 0, 0]);
-    lease.restart_and_check_remaining(left).await;
+mod long {
+    use super::*;
 
-    lease.let_time_pass(IDLE_MS).await;
-    let left = lease.remaining_ms().await;
-    let leader = lease.cluster.wait_for_leader().await.at;
-    for next in [1, 2] {
-        let follower = lease.cluster.node((leader + next) % 3);
-        follower.signal(Signal::TERM);
-        assert_eq!(follower.exit_code(Duration::from_secs(30)).await, 0);
-    }
-    lease.cluster.node(leader).kill();
-    lease.restart_and_check_remaining(left).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_are_killed_forget_only_a_few_seconds_of_elapsed_lease_time() {
-    join_all([(Role::Lock, 3), (Role::Queue, 1), (Role::Cache, 1)].map(async |(role, size)| {
-        let mut lease = Lease::begin(role, size, SHORT_LEASE_SECS).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn restarting_an_idle_cluster_does_not_extend_leases_even_if_the_leader_stops_last() {
+        let mut lease = Lease::begin(Role::Lock, 3, LONG_LEASE_SECS).await;
         lease.let_time_pass(IDLE_MS).await;
         let left = lease.remaining_ms().await;
-        lease.let_time_pass(IDLE_MS).await;
-        lease.cluster.kill_all();
+        assert_eq!(lease.cluster.stop_all().await, [0, 0, 0]);
         lease.restart_and_check_remaining(left).await;
-    }))
-    .await;
+
+        lease.let_time_pass(IDLE_MS).await;
+        let left = lease.remaining_ms().await;
+        let leader = lease.cluster.wait_for_leader().await.at;
+        for next in [1, 2] {
+            let follower = lease.cluster.node((leader + next) % 3);
+            follower.signal(Signal::TERM);
+            assert_eq!(follower.exit_code(Duration::from_secs(30)).await, 0);
+        }
+        lease.cluster.node(leader).kill();
+        lease.restart_and_check_remaining(left).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn nodes_that_are_killed_forget_only_a_few_seconds_of_elapsed_lease_time() {
+        join_all([(Role::Lock, 3), (Role::Queue, 1), (Role::Cache, 1)].map(
+            async |(role, size)| {
+                let mut lease = Lease::begin(role, size, SHORT_LEASE_SECS).await;
+                lease.let_time_pass(IDLE_MS).await;
+                let left = lease.remaining_ms().await;
+                lease.let_time_pass(IDLE_MS).await;
+                lease.cluster.kill_all();
+                lease.restart_and_check_remaining(left).await;
+            },
+        ))
+        .await;
+    }
 }

@@ -16,61 +16,6 @@ const CLIENTS: u32 = 8;
 /// How long to wait for a worker to finish.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(120);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
-    let mut cluster = Cluster::start(3).await;
-    let ledger = Arc::new(Ledger::default());
-    let stop = Arc::new(AtomicBool::new(false));
-    let workers: Vec<_> = (0..CLIENTS)
-        .map(|number| {
-            let client = cluster.client(&format!("library-{number}"));
-            let ledger = Arc::clone(&ledger);
-            let stop = Arc::clone(&stop);
-            tokio::spawn(use_library(client, ledger, number, 7, stop))
-        })
-        .collect();
-    sleep(Duration::from_secs(4)).await;
-    for round in 0..2 {
-        let leader = cluster.wait_for_leader().await.at;
-        if round == 0 {
-            cluster.node(leader).kill();
-            cluster.wait_for_leader().await;
-            cluster.node(leader).spawn();
-        } else {
-            cluster.node(leader).signal(Signal::STOP);
-            sleep(Duration::from_secs(3)).await;
-            cluster.node(leader).signal(Signal::CONT);
-        }
-        sleep(Duration::from_secs(4)).await;
-    }
-    stop.store(true, Ordering::Relaxed);
-    let mut sessions = Vec::new();
-    for worker in workers {
-        let ended =
-            timeout(WORKER_TIMEOUT, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
-        sessions.push(ended.unwrap_or_else(|error| panic!("{error}")));
-    }
-    let counts = (ledger.entered.load(Ordering::Relaxed), ledger.dropped.load(Ordering::Relaxed));
-    println!("{} holds, {} requests dropped", counts.0, counts.1);
-    assert!(counts.0 > 50 && counts.1 > 50, "hardly any work was done: {counts:?}");
-
-    // The sessions stay open, so only the library can have released the locks, not session expiry.
-    let client = cluster.client("after");
-    let deadline = tokio::time::Instant::now() + WORKER_TIMEOUT;
-    loop {
-        let left = list(&client).await;
-        let open = |lock: &&LockView| !lock.holders.is_empty() || !lock.waiters.is_empty();
-        let left: Vec<_> = left.iter().filter(open).collect();
-        if left.is_empty() {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "held or waited for by nobody: {left:?}");
-        sleep(Duration::from_millis(100)).await;
-    }
-    let alive = sessions.iter().flatten().filter(|session| session.is_valid()).count();
-    assert!(alive > 0, "no session lived on: nothing was tested");
-}
-
 /// A dropped guard is released in the background, but before the session's next request.
 #[tokio::test]
 async fn reacquiring_after_dropping_a_guard_does_not_overtake_waiters() {
@@ -182,4 +127,67 @@ async fn listing_returns_every_lock_with_the_prefix_across_pages() {
     }
     let listed = dsync::lock::list(&client, "many/").await.unwrap();
     assert_eq!(listed.iter().map(|lock| lock.name.as_str()).collect::<Vec<_>>(), names);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
+        let mut cluster = Cluster::start(3).await;
+        let ledger = Arc::new(Ledger::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let workers: Vec<_> = (0..CLIENTS)
+            .map(|number| {
+                let client = cluster.client(&format!("library-{number}"));
+                let ledger = Arc::clone(&ledger);
+                let stop = Arc::clone(&stop);
+                tokio::spawn(use_library(client, ledger, number, 7, stop))
+            })
+            .collect();
+        sleep(Duration::from_secs(4)).await;
+        for round in 0..2 {
+            let leader = cluster.wait_for_leader().await.at;
+            if round == 0 {
+                cluster.node(leader).kill();
+                cluster.wait_for_leader().await;
+                cluster.node(leader).spawn();
+            } else {
+                cluster.node(leader).signal(Signal::STOP);
+                sleep(Duration::from_secs(3)).await;
+                cluster.node(leader).signal(Signal::CONT);
+            }
+            sleep(Duration::from_secs(4)).await;
+        }
+        stop.store(true, Ordering::Relaxed);
+        let mut sessions = Vec::new();
+        for worker in workers {
+            let ended =
+                timeout(WORKER_TIMEOUT, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
+            sessions.push(ended.unwrap_or_else(|error| panic!("{error}")));
+        }
+        let counts =
+            (ledger.entered.load(Ordering::Relaxed), ledger.dropped.load(Ordering::Relaxed));
+        println!("{} holds, {} requests dropped", counts.0, counts.1);
+        assert!(counts.0 > 50 && counts.1 > 50, "hardly any work was done: {counts:?}");
+
+        // The sessions stay open, so only the library can have released the locks, not session expiry.
+        let client = cluster.client("after");
+        let deadline = tokio::time::Instant::now() + WORKER_TIMEOUT;
+        loop {
+            let left = list(&client).await;
+            let open = |lock: &&LockView| !lock.holders.is_empty() || !lock.waiters.is_empty();
+            let left: Vec<_> = left.iter().filter(open).collect();
+            if left.is_empty() {
+                break;
+            }
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "held or waited for by nobody: {left:?}"
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+        let alive = sessions.iter().flatten().filter(|session| session.is_valid()).count();
+        assert!(alive > 0, "no session lived on: nothing was tested");
+    }
 }

@@ -138,48 +138,6 @@ async fn a_guard_expires_at_max_hold_even_if_no_node_responds() {
     cluster.node(0).signal(Signal::CONT);
 }
 
-/// The waiter's runtime is blocked, as if its program had been killed or suspended.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_resume() {
-    let cluster = Cluster::start(1).await;
-    let first = open_session(&cluster, "first").await;
-    let guard = first.acquire("a", &Acquire::exclusive()).await.unwrap();
-    let endpoints = cluster.endpoints();
-    let (wake, woken) = std::sync::mpsc::channel::<()>();
-    let (pause, paused) = tokio::sync::oneshot::channel::<()>();
-    let silent = std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let client = dsync::Client::connect(&endpoints).unwrap();
-            let own =
-                Session::open(&client, SessionOptions::new("silent").ttl(HOUR)).await.unwrap();
-            let how = Acquire::exclusive().wait(HOUR);
-            let (guard, ()) = tokio::join!(own.acquire("a", &how), async {
-                paused.await.unwrap();
-                woken.recv().unwrap();
-            });
-            let guard = guard.unwrap();
-            assert!(own.validate("a", guard.token()).await.unwrap().is_some());
-            guard.token()
-        })
-    });
-    let waits = async || {
-        (request_expecting_status(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"]
-            == 1)
-            .then_some(())
-    };
-    cluster.wait_until("the request to wait", waits).await;
-    pause.send(()).unwrap();
-    guard.release().await.unwrap();
-    let next = first.acquire("a", &Acquire::exclusive().wait(WAIT_TIMEOUT)).await;
-    wake.send(()).unwrap();
-    let next = next.unwrap();
-    let token = next.token();
-    next.release().await.unwrap();
-    let later = tokio::task::spawn_blocking(|| silent.join().unwrap()).await.unwrap();
-    assert!(later > token, "it has taken a grant that was cancelled for its own");
-}
-
 #[tokio::test]
 async fn a_request_id_cannot_be_reused_with_a_different_note_or_max_hold() {
     let cluster = Cluster::start(1).await;
@@ -202,4 +160,51 @@ async fn a_request_id_cannot_be_reused_with_a_different_note_or_max_hold() {
         by_http(query).await.expect(if is_same { 200 } else { 409 });
     }
     by_dsctl("--max-hold 10m --owner another").await.expect(73);
+}
+
+mod long {
+    use super::*;
+
+    /// The waiter's runtime is blocked, as if its program had been killed or suspended.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_resume() {
+        let cluster = Cluster::start(1).await;
+        let first = open_session(&cluster, "first").await;
+        let guard = first.acquire("a", &Acquire::exclusive()).await.unwrap();
+        let endpoints = cluster.endpoints();
+        let (wake, woken) = std::sync::mpsc::channel::<()>();
+        let (pause, paused) = tokio::sync::oneshot::channel::<()>();
+        let silent = std::thread::spawn(move || {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                let client = dsync::Client::connect(&endpoints).unwrap();
+                let own =
+                    Session::open(&client, SessionOptions::new("silent").ttl(HOUR)).await.unwrap();
+                let how = Acquire::exclusive().wait(HOUR);
+                let (guard, ()) = tokio::join!(own.acquire("a", &how), async {
+                    paused.await.unwrap();
+                    woken.recv().unwrap();
+                });
+                let guard = guard.unwrap();
+                assert!(own.validate("a", guard.token()).await.unwrap().is_some());
+                guard.token()
+            })
+        });
+        let waits = async || {
+            (request_expecting_status(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"]
+            == 1)
+            .then_some(())
+        };
+        cluster.wait_until("the request to wait", waits).await;
+        pause.send(()).unwrap();
+        guard.release().await.unwrap();
+        let next = first.acquire("a", &Acquire::exclusive().wait(WAIT_TIMEOUT)).await;
+        wake.send(()).unwrap();
+        let next = next.unwrap();
+        let token = next.token();
+        next.release().await.unwrap();
+        let later = tokio::task::spawn_blocking(|| silent.join().unwrap()).await.unwrap();
+        assert!(later > token, "it has taken a grant that was cancelled for its own");
+    }
 }

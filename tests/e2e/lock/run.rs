@@ -136,20 +136,6 @@ async fn a_signal_reaches_the_child_and_frees_the_lock() {
     }
 }
 
-/// Ctrl-Z reaches only `dsctl`. If it were suspended, it would stop renewing the lease while the
-/// command kept running.
-#[tokio::test]
-async fn sigtstp_does_not_make_dsctl_lose_the_lock() {
-    let cluster = Cluster::start(1).await;
-    let file = cluster.folder().join("pid");
-    let script = "echo $$ > \"$1.new\"; mv \"$1.new\" \"$1\"; sleep 8; exit 7";
-    let child = ["sh", "-c", script, "child", file.to_str().unwrap()];
-    let mut run = start_lock_run(&cluster, &["--ttl", "5s"], &child);
-    wait_for_child_pid(&cluster, &file).await;
-    send(run.id(), Signal::TSTP);
-    assert_eq!(run.code().await, 7);
-}
-
 #[tokio::test]
 async fn killing_dsctl_also_kills_its_child() {
     let cluster = Cluster::start(1).await;
@@ -265,4 +251,22 @@ async fn a_wound_wait_request_gets_the_lock_only_after_the_child_is_dead() {
     }
     assert!(!is_alive(pid), "the child outlived the lock");
     assert_eq!(run.code().await, 81);
+}
+
+mod long {
+    use super::*;
+
+    /// Ctrl-Z reaches only `dsctl`. If it were suspended, it would stop renewing the lease while the
+    /// command kept running.
+    #[tokio::test]
+    async fn sigtstp_does_not_make_dsctl_lose_the_lock() {
+        let cluster = Cluster::start(1).await;
+        let file = cluster.folder().join("pid");
+        let script = "echo $$ > \"$1.new\"; mv \"$1.new\" \"$1\"; sleep 8; exit 7";
+        let child = ["sh", "-c", script, "child", file.to_str().unwrap()];
+        let mut run = start_lock_run(&cluster, &["--ttl", "5s"], &child);
+        wait_for_child_pid(&cluster, &file).await;
+        send(run.id(), Signal::TSTP);
+        assert_eq!(run.code().await, 7);
+    }
 }

@@ -26,24 +26,6 @@ async fn push_jsonl(cluster: &Cluster, arguments: &[&str], lines: &str) -> Run {
     dsctl::run_command(command).await
 }
 
-/// A leadership transfer blocks writes until a new leader is elected, so its target must respond.
-#[tokio::test]
-async fn leadership_transfer_to_an_unresponsive_node_is_refused() {
-    let mut cluster = Cluster::start(3).await;
-    let leader = cluster.wait_for_leader().await;
-    let silent = cluster.node((leader.at + 1) % 3);
-    let name = silent.name.clone();
-    silent.signal(Signal::STOP);
-    // Give the leader time to notice that the node does not respond.
-    sleep(Duration::from_secs(2)).await;
-    let run = cluster.dsctl(&["raft", "transfer", &name, "-o", "json"]).await;
-    let said = run.expect(69).json().to_string();
-    assert!(said.contains("does not answer; nothing was changed"), "{said}");
-    cluster.dsctl(&["lock", "acquire", "other", "-o", "json"]).await.ok();
-    assert_eq!(cluster.wait_for_leader().await, leader);
-    cluster.node((leader.at + 1) % 3).signal(Signal::CONT);
-}
-
 /// A status request encodes and hashes the node's state only if the state is small.
 #[tokio::test]
 async fn raft_status_does_not_hash_a_large_state() {
@@ -109,4 +91,26 @@ async fn a_node_behind_a_slow_link_is_reached() {
     let acquire = ["lock", "acquire", "far", "--timeout", "20s", "-o", "json"];
     dsctl::run(&slow, &acquire).await.ok();
     link.abort();
+}
+
+mod long {
+    use super::*;
+
+    /// A leadership transfer blocks writes until a new leader is elected, so its target must respond.
+    #[tokio::test]
+    async fn leadership_transfer_to_an_unresponsive_node_is_refused() {
+        let mut cluster = Cluster::start(3).await;
+        let leader = cluster.wait_for_leader().await;
+        let silent = cluster.node((leader.at + 1) % 3);
+        let name = silent.name.clone();
+        silent.signal(Signal::STOP);
+        // Give the leader time to notice that the node does not respond.
+        sleep(Duration::from_secs(2)).await;
+        let run = cluster.dsctl(&["raft", "transfer", &name, "-o", "json"]).await;
+        let said = run.expect(69).json().to_string();
+        assert!(said.contains("does not answer; nothing was changed"), "{said}");
+        cluster.dsctl(&["lock", "acquire", "other", "-o", "json"]).await.ok();
+        assert_eq!(cluster.wait_for_leader().await, leader);
+        cluster.node((leader.at + 1) % 3).signal(Signal::CONT);
+    }
 }

@@ -38,50 +38,6 @@ fn same_voters_for_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
     vec![names.iter().map(|name| (*name).to_owned()).collect(); 3]
 }
 
-#[tokio::test]
-async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
-    let mut cluster = machines::prepare(5, 1, "");
-    let join = format!("JOIN={}\n", cluster.nodes[0].listen);
-    cluster.node(0).edit_env_file(&join, "# no JOIN\n");
-    cluster.node(0).spawn();
-    wait_until_all_roles_serve(&cluster).await;
-    put(&cluster, "a").await;
-    cluster.node(0).kill();
-    cluster.spawn_all().await;
-    assert_eq!(has(&cluster, "a").await, [true; 3]);
-
-    let [first, second] = [0, 1].map(|at| cluster.nodes[at].listen.clone());
-    let refused = dsctl::run(&first, &["cluster", "add", &second, "--timeout", "60s"]).await;
-    let hint = format!("restart m1 with JOIN={first},{second}");
-    assert!(refused.expect(73).stderr.contains(&hint), "{refused}");
-    cluster.node(0).kill();
-    cluster.node(0).edit_env_file("# no JOIN", &format!("JOIN={first},{second}"));
-    cluster.node(0).spawn();
-
-    for (new, all) in [(1..3, &["m1", "m2", "m3"][..]), (3..5, &["m1", "m2", "m3", "m4", "m5"])] {
-        let mut add = vec!["cluster", "add", "--timeout", "60s"];
-        add.extend(cluster.nodes[new].iter().map(|node| node.listen.as_str()));
-        dsctl::run(&cluster.nodes[0].listen, &add).await.expect(0);
-        assert_eq!(voters(&cluster).await, same_voters_for_every_role(all));
-    }
-
-    cluster.dsctl(&["raft", "transfer", "m2", "--timeout", "30s"]).await.expect(0);
-    for role in Role::ALL {
-        let leader =
-            cluster.dsctl(&["raft", "leader", "--role", role.as_str(), "-o", "name"]).await;
-        assert_eq!(leader.expect(0).stdout.trim(), "m2", "{role}");
-    }
-
-    cluster.dsctl(&["cluster", "remove", "m1", "m2", "--timeout", "60s"]).await.expect(0);
-    for at in [0, 1] {
-        assert_eq!(cluster.node(at).exit_code(ENDS_WITHIN).await, 77);
-    }
-    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m3", "m4", "m5"]));
-    assert_eq!(has(&cluster, "a").await, [true; 3]);
-    let rest: Vec<_> = cluster.nodes[2..].iter().map(|node| node.listen.as_str()).collect();
-    assert_healthy(&rest.join(",")).await;
-}
-
 /// Starts a membership change in one role only, as an interrupted `dsctl` command would.
 async fn change_members_of_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
     let client = cluster.client("admin");
@@ -121,28 +77,6 @@ async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
 }
 
 #[tokio::test]
-async fn a_lost_node_is_still_reported_when_a_new_node_reuses_its_address() {
-    let mut cluster = machines::start(3, "").await;
-    let node = cluster.node(2);
-    node.kill();
-    node.wipe();
-    node.edit_env_file("NODE_ID=m3", "NODE_ID=typo");
-    node.spawn();
-    node.wait_until_logged("node{id=typo}").await;
-    node.kill();
-    node.edit_env_file("NODE_ID=typo", "NODE_ID=new3");
-    node.spawn();
-
-    let address = node.listen.clone();
-    let add = async || (cluster.dsctl(&["cluster", "add", &address]).await.code == 0).then_some(());
-    cluster.wait_until("it to be added", add).await;
-    let wait = cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await;
-    assert!(wait.expect(75).stderr.contains("m3"), "{wait}");
-    cluster.dsctl(&["cluster", "remove", "m3", "--timeout", "60s"]).await.expect(0);
-    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2", "new3"]));
-}
-
-#[tokio::test]
 async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
     let mut cluster = machines::start(3, "").await;
     let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
@@ -162,20 +96,6 @@ async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
     cluster.dsctl(&remove).await.expect(0);
     assert_eq!(cluster.node(2).exit_code(ENDS_WITHIN).await, 77);
     assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
-}
-
-#[tokio::test]
-async fn a_wiped_node_recovers_the_data_of_every_role() {
-    let mut cluster = machines::start(3, "").await;
-    put(&cluster, "a").await;
-    for at in [2, 0] {
-        cluster.node(at).kill();
-        cluster.node(at).wipe();
-        cluster.node(at).spawn();
-        wait_until_all_roles_serve(&cluster).await;
-    }
-    cluster.node(1).kill();
-    assert_eq!(has(&cluster, "a").await, [true; 3]);
 }
 
 #[tokio::test]
@@ -222,16 +142,6 @@ async fn only_jobs_are_in_redis_when_it_is_configured() {
     cluster.dsctl(&["cluster", "remove", "m1", "--timeout", "60s"]).await.expect(0);
     assert_eq!(cluster.node(0).exit_code(ENDS_WITHIN).await, 77);
     assert_eq!(has(&cluster, "a").await, [true; 3]);
-}
-
-#[tokio::test]
-async fn all_role_and_single_role_nodes_do_not_form_a_cluster() {
-    let mut cluster = machines::prepare(3, 3, "");
-    cluster.node(2).has_all_roles = false;
-    cluster.spawn_all().await;
-    cluster.nodes[0].wait_until_logged(dsync::dial::MIXED).await;
-    let init = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
-    assert!(init.code != 0 && init.stderr.contains(dsync::dial::MIXED), "{init}");
 }
 
 #[tokio::test]
@@ -379,5 +289,101 @@ mod basic {
         wait_until_all_roles_serve(&cluster).await;
         assert_eq!([has(&cluster, "a").await, has(&cluster, "b").await], [[true; 3]; 2]);
         assert_eq!(cluster.stop_all().await, [0, 0, 0]);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
+        let mut cluster = machines::prepare(5, 1, "");
+        let join = format!("JOIN={}\n", cluster.nodes[0].listen);
+        cluster.node(0).edit_env_file(&join, "# no JOIN\n");
+        cluster.node(0).spawn();
+        wait_until_all_roles_serve(&cluster).await;
+        put(&cluster, "a").await;
+        cluster.node(0).kill();
+        cluster.spawn_all().await;
+        assert_eq!(has(&cluster, "a").await, [true; 3]);
+
+        let [first, second] = [0, 1].map(|at| cluster.nodes[at].listen.clone());
+        let refused = dsctl::run(&first, &["cluster", "add", &second, "--timeout", "60s"]).await;
+        let hint = format!("restart m1 with JOIN={first},{second}");
+        assert!(refused.expect(73).stderr.contains(&hint), "{refused}");
+        cluster.node(0).kill();
+        cluster.node(0).edit_env_file("# no JOIN", &format!("JOIN={first},{second}"));
+        cluster.node(0).spawn();
+
+        for (new, all) in [(1..3, &["m1", "m2", "m3"][..]), (3..5, &["m1", "m2", "m3", "m4", "m5"])]
+        {
+            let mut add = vec!["cluster", "add", "--timeout", "60s"];
+            add.extend(cluster.nodes[new].iter().map(|node| node.listen.as_str()));
+            dsctl::run(&cluster.nodes[0].listen, &add).await.expect(0);
+            assert_eq!(voters(&cluster).await, same_voters_for_every_role(all));
+        }
+
+        cluster.dsctl(&["raft", "transfer", "m2", "--timeout", "30s"]).await.expect(0);
+        for role in Role::ALL {
+            let leader =
+                cluster.dsctl(&["raft", "leader", "--role", role.as_str(), "-o", "name"]).await;
+            assert_eq!(leader.expect(0).stdout.trim(), "m2", "{role}");
+        }
+
+        cluster.dsctl(&["cluster", "remove", "m1", "m2", "--timeout", "60s"]).await.expect(0);
+        for at in [0, 1] {
+            assert_eq!(cluster.node(at).exit_code(ENDS_WITHIN).await, 77);
+        }
+        assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m3", "m4", "m5"]));
+        assert_eq!(has(&cluster, "a").await, [true; 3]);
+        let rest: Vec<_> = cluster.nodes[2..].iter().map(|node| node.listen.as_str()).collect();
+        assert_healthy(&rest.join(",")).await;
+    }
+
+    #[tokio::test]
+    async fn a_lost_node_is_still_reported_when_a_new_node_reuses_its_address() {
+        let mut cluster = machines::start(3, "").await;
+        let node = cluster.node(2);
+        node.kill();
+        node.wipe();
+        node.edit_env_file("NODE_ID=m3", "NODE_ID=typo");
+        node.spawn();
+        node.wait_until_logged("node{id=typo}").await;
+        node.kill();
+        node.edit_env_file("NODE_ID=typo", "NODE_ID=new3");
+        node.spawn();
+
+        let address = node.listen.clone();
+        let add =
+            async || (cluster.dsctl(&["cluster", "add", &address]).await.code == 0).then_some(());
+        cluster.wait_until("it to be added", add).await;
+        let wait = cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await;
+        assert!(wait.expect(75).stderr.contains("m3"), "{wait}");
+        cluster.dsctl(&["cluster", "remove", "m3", "--timeout", "60s"]).await.expect(0);
+        assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2", "new3"]));
+    }
+
+    #[tokio::test]
+    async fn a_wiped_node_recovers_the_data_of_every_role() {
+        let mut cluster = machines::start(3, "").await;
+        put(&cluster, "a").await;
+        for at in [2, 0] {
+            cluster.node(at).kill();
+            cluster.node(at).wipe();
+            cluster.node(at).spawn();
+            wait_until_all_roles_serve(&cluster).await;
+        }
+        cluster.node(1).kill();
+        assert_eq!(has(&cluster, "a").await, [true; 3]);
+    }
+
+    #[tokio::test]
+    async fn all_role_and_single_role_nodes_do_not_form_a_cluster() {
+        let mut cluster = machines::prepare(3, 3, "");
+        cluster.node(2).has_all_roles = false;
+        cluster.spawn_all().await;
+        cluster.nodes[0].wait_until_logged(dsync::dial::MIXED).await;
+        let init = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
+        assert!(init.code != 0 && init.stderr.contains(dsync::dial::MIXED), "{init}");
     }
 }

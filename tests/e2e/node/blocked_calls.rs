@@ -56,23 +56,6 @@ fn start_single_node(settings: &str) -> (Cluster, Collector) {
 }
 
 #[tokio::test]
-async fn a_leader_is_elected_and_nodes_stop_while_their_logs_are_stalled() {
-    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
-    let mut collectors: Vec<_> = cluster.nodes.iter_mut().map(Collector::start).collect();
-    machines::start_and_initialize(&mut cluster).await;
-    cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
-    collectors.iter_mut().for_each(Collector::stall);
-
-    cluster.node(0).kill();
-    machines::put(&cluster, "after").await;
-    // An admin's action is logged at every level.
-    cluster.dsctl(&["queue", "pause", "after", "--timeout", "30s"]).await.expect(0);
-
-    cluster.node(1).signal(Signal::TERM);
-    assert_eq!(cluster.node(1).exit_code(EXITS_WITHIN).await, 0);
-}
-
-#[tokio::test]
 async fn dropped_log_lines_are_reported_and_shutdown_lines_are_not_lost() {
     let (mut cluster, mut collector) = start_single_node("LOG_LEVEL=info,openraft=trace");
     collector.stall();
@@ -127,4 +110,25 @@ async fn a_node_serves_while_lookups_of_its_files_hang() {
     cluster.dsctl(&["doctor", "cluster", "health"]).await;
     cluster.dsctl(&status).await.expect(0);
     machines::put(&cluster, "a").await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_is_elected_and_nodes_stop_while_their_logs_are_stalled() {
+        let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
+        let mut collectors: Vec<_> = cluster.nodes.iter_mut().map(Collector::start).collect();
+        machines::start_and_initialize(&mut cluster).await;
+        cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
+        collectors.iter_mut().for_each(Collector::stall);
+
+        cluster.node(0).kill();
+        machines::put(&cluster, "after").await;
+        // An admin's action is logged at every level.
+        cluster.dsctl(&["queue", "pause", "after", "--timeout", "30s"]).await.expect(0);
+
+        cluster.node(1).signal(Signal::TERM);
+        assert_eq!(cluster.node(1).exit_code(EXITS_WITHIN).await, 0);
+    }
 }

@@ -214,26 +214,6 @@ async fn bad_configuration_exits_78_and_lists_every_problem() {
 }
 
 #[tokio::test]
-async fn an_idle_cluster_writes_nothing_to_disk() {
-    // An election writes to disk, so a leader that stalls on a busy machine must not cause one.
-    let lines = "RAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n".to_owned();
-    let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
-    cluster.dsctl(&["lock", "acquire", "a", "--ttl", "24h", "-o", "json"]).await.ok();
-    cluster.wait_for_convergence().await;
-    // Within 4 s of the last write, each node stores where its log ends.
-    sleep(Duration::from_secs(6)).await;
-    let pids: Vec<u32> = cluster.nodes.iter().filter_map(Node::pid).collect();
-    let before: Vec<Usage> = pids.iter().map(|pid| Usage::of(*pid)).collect();
-    sleep(Duration::from_secs(10)).await;
-    for (pid, before) in pids.iter().zip(before) {
-        let after = Usage::of(*pid);
-        let cpu = after.cpu_ticks - before.cpu_ticks;
-        println!("idle for 10 s: {} ms of CPU, {} KiB resident", cpu * 10, after.resident_kib);
-        assert_eq!(after.write_bytes, before.write_bytes, "an idle node writes to disk");
-    }
-}
-
-#[tokio::test]
 async fn metrics_and_health_are_served_over_http() {
     let mut cluster = Cluster::start(3).await;
     let metrics = cluster.node(0).metrics.clone();
@@ -328,4 +308,28 @@ async fn the_advice_after_a_start_as_root_lets_a_user_start() {
     );
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_cluster_writes_nothing_to_disk() {
+        // An election writes to disk, so a leader that stalls on a busy machine must not cause one.
+        let lines = "RAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n".to_owned();
+        let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
+        cluster.dsctl(&["lock", "acquire", "a", "--ttl", "24h", "-o", "json"]).await.ok();
+        cluster.wait_for_convergence().await;
+        // Within 4 s of the last write, each node stores where its log ends.
+        sleep(Duration::from_secs(6)).await;
+        let pids: Vec<u32> = cluster.nodes.iter().filter_map(Node::pid).collect();
+        let before: Vec<Usage> = pids.iter().map(|pid| Usage::of(*pid)).collect();
+        sleep(Duration::from_secs(10)).await;
+        for (pid, before) in pids.iter().zip(before) {
+            let after = Usage::of(*pid);
+            let cpu = after.cpu_ticks - before.cpu_ticks;
+            println!("idle for 10 s: {} ms of CPU, {} KiB resident", cpu * 10, after.resident_kib);
+            assert_eq!(after.write_bytes, before.write_bytes, "an idle node writes to disk");
+        }
+    }
 }

@@ -110,31 +110,40 @@ async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     timeout(WITHIN, flood).await.unwrap();
 }
 
-/// Each client starts to send a 1 MiB message, and stops before the last byte.
-#[tokio::test]
-async fn incomplete_large_messages_use_bounded_memory_and_time_out() {
-    const LONG: usize = 1 << 20;
-    let cluster = start("").await;
-    let pid = cluster.nodes.first().and_then(Node::pid).unwrap();
-    cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
-    let before = Usage::of(pid);
-    let mut part = u32::try_from(LONG).unwrap().to_be_bytes().to_vec();
-    part.resize(LONG + 7, 7);
-    let mut callers = open_idle_connections(&cluster.endpoints(), 200).await;
-    assert_eq!(callers.len(), 200);
-    // Most sends time out, because the node does not read them.
-    let sending = callers.iter_mut().map(|raw| timeout(Duration::from_secs(3), raw.send(&part)));
-    let sent = join_all(sending).await.into_iter().flatten().count();
-    let grown = Usage::of(pid).resident_kib.saturating_sub(before.resident_kib);
-    println!("{sent} of 200 were read; grew by {grown} KiB");
-    assert!(grown < GROWTH_KIB, "grew by {grown} KiB");
-    let words = "16777216 bytes of long messages are being received (MAX_ARRIVING_BYTES)";
-    expect_counter_and_log(&cluster, ("requests_held_back", "arriving"), 100, words).await;
-    cluster.dsctl(&["lock", "acquire", "meanwhile", "-o", "json"]).await.ok();
-    // The node drops the stalled connections after 20 s, and can then receive large messages again.
-    expect_refusals(&cluster, "stalled", 200, "a message was not complete after 20s").await;
-    let list =
-        LockRequest::List { prefix: "x".repeat(200_000), waiting: false, after: None, limit: 1 };
-    let answer = cluster.client("good").lock(list, CallOptions::default()).await;
-    assert!(answer.is_ok(), "{answer:?}");
+mod long {
+    use super::*;
+
+    /// Each client starts to send a 1 MiB message, and stops before the last byte.
+    #[tokio::test]
+    async fn incomplete_large_messages_use_bounded_memory_and_time_out() {
+        const LONG: usize = 1 << 20;
+        let cluster = start("").await;
+        let pid = cluster.nodes.first().and_then(Node::pid).unwrap();
+        cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
+        let before = Usage::of(pid);
+        let mut part = u32::try_from(LONG).unwrap().to_be_bytes().to_vec();
+        part.resize(LONG + 7, 7);
+        let mut callers = open_idle_connections(&cluster.endpoints(), 200).await;
+        assert_eq!(callers.len(), 200);
+        // Most sends time out, because the node does not read them.
+        let sending =
+            callers.iter_mut().map(|raw| timeout(Duration::from_secs(3), raw.send(&part)));
+        let sent = join_all(sending).await.into_iter().flatten().count();
+        let grown = Usage::of(pid).resident_kib.saturating_sub(before.resident_kib);
+        println!("{sent} of 200 were read; grew by {grown} KiB");
+        assert!(grown < GROWTH_KIB, "grew by {grown} KiB");
+        let words = "16777216 bytes of long messages are being received (MAX_ARRIVING_BYTES)";
+        expect_counter_and_log(&cluster, ("requests_held_back", "arriving"), 100, words).await;
+        cluster.dsctl(&["lock", "acquire", "meanwhile", "-o", "json"]).await.ok();
+        // The node drops the stalled connections after 20 s, and can then receive large messages again.
+        expect_refusals(&cluster, "stalled", 200, "a message was not complete after 20s").await;
+        let list = LockRequest::List {
+            prefix: "x".repeat(200_000),
+            waiting: false,
+            after: None,
+            limit: 1,
+        };
+        let answer = cluster.client("good").lock(list, CallOptions::default()).await;
+        assert!(answer.is_ok(), "{answer:?}");
+    }
 }

@@ -65,20 +65,6 @@ async fn wait_for_root_cause(cluster: &Cluster, id: &str) -> Diagnosis {
 }
 
 #[tokio::test]
-async fn a_leader_whose_packets_are_dropped_is_replaced() {
-    let Some(network) = Namespace::enter() else { return };
-    for role in [Role::Lock, Role::Queue, Role::Cache] {
-        let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
-        wait_until_all_serve(&cluster).await;
-        let leader = cluster.wait_for_leader().await.at;
-        network.filter(&cluster.nodes[leader].listen, "-j DROP");
-        wait_until_others_serve(&cluster, leader).await;
-        network.heal();
-        wait_until_all_serve(&cluster).await;
-    }
-}
-
-#[tokio::test]
 async fn followers_serve_while_new_connections_to_the_leader_fail() {
     let Some(network) = Namespace::enter() else { return };
     let mut cluster = Cluster::start(3).await;
@@ -145,25 +131,6 @@ async fn a_follower_cut_off_from_the_leader_serves_through_another_follower() {
 }
 
 #[tokio::test]
-async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
-    let Some(network) = Namespace::enter() else { return };
-    for how in ["REJECT", "DROP"] {
-        // Nodes connect to the advertised ports, clients to the others.
-        let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
-        cluster.wait_for_convergence().await;
-        // Followers connect to each other in the background.
-        sleep(Duration::from_secs(3)).await;
-        let leader = cluster.wait_for_leader().await.at;
-        for node in &cluster.nodes {
-            network.filter(&node.advertise, &format!("--syn -j {how}"));
-        }
-        cluster.node(leader).kill();
-        wait_until_others_serve(&cluster, leader).await;
-        network.heal();
-    }
-}
-
-#[tokio::test]
 async fn a_dead_leader_is_not_logged_as_a_one_way_link_failure() {
     let mut cluster = Cluster::start(3).await;
     for _ in 0..2 {
@@ -200,41 +167,6 @@ async fn start_with_dns_names(names: &NameServer, dot: &str) -> Cluster {
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     cluster
-}
-
-#[tokio::test]
-async fn a_leader_is_elected_while_dns_is_slow_or_down() {
-    let Some(network) = Namespace::enter() else { return };
-    let names = network.start_name_server(1);
-    let mut cluster = start_with_dns_names(&names, "").await;
-    for (answers, said) in [
-        (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
-        (Answers::Failure, "the look-up of the name failed after"),
-        (Answers::NoSuchName, "the look-up of the name failed after"),
-        (Answers::Never, "the look-up of the name has no answer after"),
-    ] {
-        names.set_answer_mode(answers);
-        let leader = cluster.wait_for_leader().await.at;
-        cluster.node(leader).kill();
-        wait_until_others_serve(&cluster, leader).await;
-        names.set_answer_mode(Answers::Well);
-        cluster.node(leader).spawn();
-        wait_until_all_serve(&cluster).await;
-        wait_for_healthy_dns(&cluster).await;
-        names.set_answer_mode(answers);
-        let diagnosis = wait_for_root_cause(&cluster, "DS-NET-013").await;
-        assert!(diagnosis.run.stdout.contains(said), "{}", diagnosis.run);
-    }
-    // A node that starts while DNS is down has no cached addresses.
-    names.set_answer_mode(Answers::Failure);
-    cluster.node(0).kill();
-    cluster.node(0).spawn();
-    let blind = async || {
-        let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
-        let root = ("DS-NET-013".to_owned(), cluster.nodes[0].name.clone());
-        (diagnosis.verdict == "failed" && diagnosis.root_cause() == root).then_some(())
-    };
-    cluster.wait_until("the doctor to blame DNS", blind).await;
 }
 
 /// A stopped container loses its DNS name, which must not be blamed on DNS.
@@ -406,5 +338,77 @@ async fn an_unbracketed_ipv6_address_that_seems_to_have_a_port_warns() {
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{said}");
         assert_eq!(said.contains("write [fd00::1]:"), warns, "{said}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_whose_packets_are_dropped_is_replaced() {
+        let Some(network) = Namespace::enter() else { return };
+        for role in [Role::Lock, Role::Queue, Role::Cache] {
+            let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
+            wait_until_all_serve(&cluster).await;
+            let leader = cluster.wait_for_leader().await.at;
+            network.filter(&cluster.nodes[leader].listen, "-j DROP");
+            wait_until_others_serve(&cluster, leader).await;
+            network.heal();
+            wait_until_all_serve(&cluster).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
+        let Some(network) = Namespace::enter() else { return };
+        for how in ["REJECT", "DROP"] {
+            // Nodes connect to the advertised ports, clients to the others.
+            let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
+            cluster.wait_for_convergence().await;
+            // Followers connect to each other in the background.
+            sleep(Duration::from_secs(3)).await;
+            let leader = cluster.wait_for_leader().await.at;
+            for node in &cluster.nodes {
+                network.filter(&node.advertise, &format!("--syn -j {how}"));
+            }
+            cluster.node(leader).kill();
+            wait_until_others_serve(&cluster, leader).await;
+            network.heal();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_leader_is_elected_while_dns_is_slow_or_down() {
+        let Some(network) = Namespace::enter() else { return };
+        let names = network.start_name_server(1);
+        let mut cluster = start_with_dns_names(&names, "").await;
+        for (answers, said) in [
+            (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
+            (Answers::Failure, "the look-up of the name failed after"),
+            (Answers::NoSuchName, "the look-up of the name failed after"),
+            (Answers::Never, "the look-up of the name has no answer after"),
+        ] {
+            names.set_answer_mode(answers);
+            let leader = cluster.wait_for_leader().await.at;
+            cluster.node(leader).kill();
+            wait_until_others_serve(&cluster, leader).await;
+            names.set_answer_mode(Answers::Well);
+            cluster.node(leader).spawn();
+            wait_until_all_serve(&cluster).await;
+            wait_for_healthy_dns(&cluster).await;
+            names.set_answer_mode(answers);
+            let diagnosis = wait_for_root_cause(&cluster, "DS-NET-013").await;
+            assert!(diagnosis.run.stdout.contains(said), "{}", diagnosis.run);
+        }
+        // A node that starts while DNS is down has no cached addresses.
+        names.set_answer_mode(Answers::Failure);
+        cluster.node(0).kill();
+        cluster.node(0).spawn();
+        let blind = async || {
+            let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
+            let root = ("DS-NET-013".to_owned(), cluster.nodes[0].name.clone());
+            (diagnosis.verdict == "failed" && diagnosis.root_cause() == root).then_some(())
+        };
+        cluster.wait_until("the doctor to blame DNS", blind).await;
     }
 }

@@ -109,17 +109,6 @@ async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
 }
 
 #[tokio::test]
-async fn an_init_that_times_out_reports_the_unresponsive_address() {
-    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
-    cluster.spawn_all().await;
-    cluster.node(2).signal(Signal::STOP);
-    let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
-    let silent = &cluster.nodes[2].listen;
-    let cause = format!("cannot reach all addresses of JOIN; {silent}: no answer");
-    assert!(init.code != 0 && init.stderr.contains(&cause), "{init}");
-}
-
-#[tokio::test]
 async fn doctor_does_not_advise_starting_a_node_that_is_only_paused() {
     let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     cluster.node(2).signal(Signal::STOP);
@@ -230,25 +219,44 @@ async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
     assert!(log.contains("Read-only") && !log.contains("move it away"), "{log}");
 }
 
-#[tokio::test]
-async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
-    let cluster = machines::start(1, &enable_cluster_secret()).await;
-    let _typo = Background::start(&cluster.endpoints(), &["queue", "work", "mails", "--", "true"]);
-    for queue in ["emails", "orders"] {
-        cluster.dsctl(&["queue", "push", queue, "x"]).await.expect(0);
-    }
-    let shows_clue = async |queue| {
-        let shown = cluster.dsctl(&["queue", "show", queue]).await;
-        shown.expect(0).stdout.contains("never had a job: mails").then_some(())
-    };
-    cluster.wait_until("the clue", async || shows_clue("emails").await).await;
-    assert_eq!(shows_clue("orders").await, None);
+mod long {
+    use super::*;
 
-    let create = ["token", "create", "e", "--role", "reader", "--prefix", "e", "-o", "name"];
-    let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
-    let bearer = format!("Bearer {token}");
-    let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
-    http.send_request("GET /v1/queue/show/emails", &[("Authorization", &bearer)], b"").await;
-    let limited = http.read_response().await.unwrap().text();
-    assert!(limited.contains("no_consumer") && !limited.contains("never had a job"), "{limited}");
+    #[tokio::test]
+    async fn an_init_that_times_out_reports_the_unresponsive_address() {
+        let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
+        cluster.spawn_all().await;
+        cluster.node(2).signal(Signal::STOP);
+        let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
+        let silent = &cluster.nodes[2].listen;
+        let cause = format!("cannot reach all addresses of JOIN; {silent}: no answer");
+        assert!(init.code != 0 && init.stderr.contains(&cause), "{init}");
+    }
+
+    #[tokio::test]
+    async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
+        let cluster = machines::start(1, &enable_cluster_secret()).await;
+        let _typo =
+            Background::start(&cluster.endpoints(), &["queue", "work", "mails", "--", "true"]);
+        for queue in ["emails", "orders"] {
+            cluster.dsctl(&["queue", "push", queue, "x"]).await.expect(0);
+        }
+        let shows_clue = async |queue| {
+            let shown = cluster.dsctl(&["queue", "show", queue]).await;
+            shown.expect(0).stdout.contains("never had a job: mails").then_some(())
+        };
+        cluster.wait_until("the clue", async || shows_clue("emails").await).await;
+        assert_eq!(shows_clue("orders").await, None);
+
+        let create = ["token", "create", "e", "--role", "reader", "--prefix", "e", "-o", "name"];
+        let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
+        let bearer = format!("Bearer {token}");
+        let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
+        http.send_request("GET /v1/queue/show/emails", &[("Authorization", &bearer)], b"").await;
+        let limited = http.read_response().await.unwrap().text();
+        assert!(
+            limited.contains("no_consumer") && !limited.contains("never had a job"),
+            "{limited}"
+        );
+    }
 }

@@ -69,13 +69,17 @@ async fn a_worker_keeps_its_lease_under_overload_on_raft() {
     assert_lease_survives_overload(&leader.listen, slow_down).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_keeps_its_lease_under_overload_on_redis() {
-    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let link = SlowLink::start(redis.port(), 2_500_000).await.unwrap();
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", link.port);
-    let mut cluster =
-        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
-    cluster.spawn_all().await;
-    assert_lease_survives_overload(&cluster.nodes[0].listen, || ()).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_worker_keeps_its_lease_under_overload_on_redis() {
+        let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+        let link = SlowLink::start(redis.port(), 2_500_000).await.unwrap();
+        let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", link.port);
+        let mut cluster =
+            Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
+        cluster.spawn_all().await;
+        assert_lease_survives_overload(&cluster.nodes[0].listen, || ()).await;
+    }
 }

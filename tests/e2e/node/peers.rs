@@ -392,50 +392,6 @@ async fn requests_can_target_a_node_that_was_discovered_indirectly() {
     assert!(run.code != 0 && run.stdout.contains("does not know a node"), "{run}");
 }
 
-#[tokio::test]
-async fn forwarding_stops_at_the_hop_limit() {
-    let cluster = Cluster::start(3).await;
-    let leader = cluster.wait_for_leader().await;
-    let follower = cluster.nodes.get((leader.at + 1) % 3).map(|node| node.listen.clone()).unwrap();
-    let target = cluster.nodes.get(leader.at).map(|node| node.name.clone());
-    let id = "stranger".to_owned();
-    let version = "0.1.0".to_owned();
-    let client_hello = ClientHello { plane: Plane::Forward, id, version, auth: None };
-    let node = NodeConnection::open(&net(), &follower, &client_hello, WITHIN).await.unwrap();
-    let sessions = || LockRequest::Sessions { after: dsync_core::lock::SessionId(0), limit: 10 };
-    for hops in [0, HOPS_MAX - 1] {
-        let head = RequestHeader {
-            request_id: 1,
-            hops,
-            target: target.clone(),
-            ..RequestHeader::default()
-        };
-        let ping = node.admin(head.clone(), AdminRequest::Ping, WITHIN).await.unwrap();
-        assert_eq!(ping.result, Ok(AdminReply::Pong), "{hops} hops");
-        assert_eq!(Some(ping.served_by), target, "{hops} hops");
-        let head = RequestHeader { target: None, ..head };
-        let listed = node.lock(head, sessions(), WITHIN).await.unwrap();
-        assert!(listed.result.is_ok(), "{hops} hops: {listed:?}");
-    }
-    for hops in [HOPS_MAX, u8::MAX] {
-        let head = RequestHeader {
-            request_id: 1,
-            hops,
-            target: target.clone(),
-            ..RequestHeader::default()
-        };
-        let ping = node.admin(head, AdminRequest::Ping, WITHIN).await.unwrap();
-        let refused = ping.result.unwrap_err();
-        assert_eq!(refused.code, Code::Unavailable, "{hops} hops: {refused}");
-        assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
-    }
-    // A lock request waits for this node to become the leader itself, up to its own limit of 10 s.
-    let head = RequestHeader { request_id: 1, hops: HOPS_MAX, ..RequestHeader::default() };
-    let listed = node.lock(head, sessions(), 3 * WITHIN).await.unwrap();
-    let refused = listed.result.unwrap_err();
-    assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
-}
-
 /// A leader pipelines its appends. Hundreds at once exhaust the scheduling budget of the receiving
 /// task, which must still process them in order after it yields.
 #[tokio::test]
@@ -464,5 +420,55 @@ async fn pipelined_appends_on_one_connection_are_processed_in_order() {
     });
     for (at, reply) in join_all(appends).await.into_iter().enumerate() {
         assert_eq!(reply.unwrap().unwrap(), RaftReply::Appended, "append {at}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn forwarding_stops_at_the_hop_limit() {
+        let cluster = Cluster::start(3).await;
+        let leader = cluster.wait_for_leader().await;
+        let follower =
+            cluster.nodes.get((leader.at + 1) % 3).map(|node| node.listen.clone()).unwrap();
+        let target = cluster.nodes.get(leader.at).map(|node| node.name.clone());
+        let id = "stranger".to_owned();
+        let version = "0.1.0".to_owned();
+        let client_hello = ClientHello { plane: Plane::Forward, id, version, auth: None };
+        let node = NodeConnection::open(&net(), &follower, &client_hello, WITHIN).await.unwrap();
+        let sessions =
+            || LockRequest::Sessions { after: dsync_core::lock::SessionId(0), limit: 10 };
+        for hops in [0, HOPS_MAX - 1] {
+            let head = RequestHeader {
+                request_id: 1,
+                hops,
+                target: target.clone(),
+                ..RequestHeader::default()
+            };
+            let ping = node.admin(head.clone(), AdminRequest::Ping, WITHIN).await.unwrap();
+            assert_eq!(ping.result, Ok(AdminReply::Pong), "{hops} hops");
+            assert_eq!(Some(ping.served_by), target, "{hops} hops");
+            let head = RequestHeader { target: None, ..head };
+            let listed = node.lock(head, sessions(), WITHIN).await.unwrap();
+            assert!(listed.result.is_ok(), "{hops} hops: {listed:?}");
+        }
+        for hops in [HOPS_MAX, u8::MAX] {
+            let head = RequestHeader {
+                request_id: 1,
+                hops,
+                target: target.clone(),
+                ..RequestHeader::default()
+            };
+            let ping = node.admin(head, AdminRequest::Ping, WITHIN).await.unwrap();
+            let refused = ping.result.unwrap_err();
+            assert_eq!(refused.code, Code::Unavailable, "{hops} hops: {refused}");
+            assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
+        }
+        // A lock request waits for this node to become the leader itself, up to its own limit of 10 s.
+        let head = RequestHeader { request_id: 1, hops: HOPS_MAX, ..RequestHeader::default() };
+        let listed = node.lock(head, sessions(), 3 * WITHIN).await.unwrap();
+        let refused = listed.result.unwrap_err();
+        assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
     }
 }

@@ -192,30 +192,6 @@ async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
 }
 
 #[tokio::test]
-async fn a_node_configured_for_a_different_store_refuses_jobs() {
-    let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
-    put(&cluster, "before").await;
-    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    (0..3).for_each(|at| cluster.node(at).kill());
-    let node = cluster.node(2);
-    node.edit_env_file(
-        "LOG_FORMAT=text",
-        &format!("STORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
-    );
-    node.spawn();
-    let is_refused = async || {
-        let push = dsctl::run(&cluster.nodes[2].listen, &["queue", "push", "q", "x"]).await;
-        assert_ne!(push.code, 0, "{push}");
-        push.stderr.contains("m3 serves no jobs").then_some(())
-    };
-    // The node must keep refusing after several discovery rounds in which no peer answers.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    cluster.wait_until("the refusal", is_refused).await;
-    cluster.spawn_all().await;
-    cluster.dsctl(&["queue", "pop", "before", "--timeout", "30s"]).await.expect(0);
-}
-
-#[tokio::test]
 async fn denials_suggest_named_tokens_and_token_list_shows_their_creators() {
     let cluster = machines::start(3, &enable_cluster_secret()).await;
     let endpoints = cluster.endpoints();
@@ -292,18 +268,6 @@ async fn status_shows_one_row_per_process_with_the_roles_it_leads() {
 }
 
 #[tokio::test]
-async fn doctor_merges_repeated_findings_of_a_missing_init_at_a_terminal() {
-    let mut cluster = machines::prepare(3, 3, "");
-    cluster.spawn_all().await;
-    Diagnosis::wait_for_finding(&cluster, "have not formed a cluster yet").await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
-    assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
-    let for_scripts = Diagnosis::of(&cluster.endpoints()).await.findings();
-    assert_eq!(for_scripts.iter().filter(|(id, ..)| id == "DS-RAFT-001").count(), 3);
-}
-
-#[tokio::test]
 async fn messages_name_the_settings_of_a_node_with_all_roles() {
     let mut cluster = machines::prepare(1, 0, "");
     cluster.spawn_all().await;
@@ -315,4 +279,44 @@ async fn messages_name_the_settings_of_a_node_with_all_roles() {
     }
     let metrics = web::ask(&cluster.nodes[0].listen, "GET /metrics", b"").await.text();
     assert!(metrics.contains("METRICS_ADDR"), "{metrics}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_configured_for_a_different_store_refuses_jobs() {
+        let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
+        put(&cluster, "before").await;
+        let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+        (0..3).for_each(|at| cluster.node(at).kill());
+        let node = cluster.node(2);
+        node.edit_env_file(
+            "LOG_FORMAT=text",
+            &format!("STORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
+        );
+        node.spawn();
+        let is_refused = async || {
+            let push = dsctl::run(&cluster.nodes[2].listen, &["queue", "push", "q", "x"]).await;
+            assert_ne!(push.code, 0, "{push}");
+            push.stderr.contains("m3 serves no jobs").then_some(())
+        };
+        // The node must keep refusing after several discovery rounds in which no peer answers.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        cluster.wait_until("the refusal", is_refused).await;
+        cluster.spawn_all().await;
+        cluster.dsctl(&["queue", "pop", "before", "--timeout", "30s"]).await.expect(0);
+    }
+
+    #[tokio::test]
+    async fn doctor_merges_repeated_findings_of_a_missing_init_at_a_terminal() {
+        let mut cluster = machines::prepare(3, 3, "");
+        cluster.spawn_all().await;
+        Diagnosis::wait_for_finding(&cluster, "have not formed a cluster yet").await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
+        assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
+        let for_scripts = Diagnosis::of(&cluster.endpoints()).await.findings();
+        assert_eq!(for_scripts.iter().filter(|(id, ..)| id == "DS-RAFT-001").count(), 3);
+    }
 }

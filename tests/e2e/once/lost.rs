@@ -130,32 +130,6 @@ async fn a_pop_with_ack_takes_one_job_if_the_reply_from_the_node_is_lost() {
     }
 }
 
-#[tokio::test]
-async fn a_pop_with_ack_takes_one_job_if_the_reply_from_redis_is_lost() {
-    for down in [LONG, BRIEF] {
-        let redis = start_redis().await;
-        let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), down).await;
-        let cluster = start_node(Role::Queue, Some(relay.port)).await;
-        push_three_jobs(&cluster).await;
-        assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, down, (&cluster, &relay))
-            .await;
-    }
-}
-
-#[tokio::test]
-async fn an_http_pop_with_ack_takes_one_job_if_its_reply_is_lost() {
-    let redis = start_redis().await;
-    let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), LONG).await;
-    let cluster = start_node(Role::Queue, Some(relay.port)).await;
-    push_three_jobs(&cluster).await;
-    let line = format!("POST /v1/queue/pop/q?ack=true&wait=20s&owner={VICTIM}");
-    let problem = web::ask(&cluster.endpoints(), &line, b"").await.json();
-    assert_eq!(problem.get("outcome"), Some(&"unknown".into()), "{problem}");
-    assert_eq!(problem.get("retryable"), Some(&false.into()), "{problem}");
-    relay.end_outage();
-    assert_eq!(ready_count(&cluster).await, 2);
-}
-
 /// A long wait for a job is split into shorter waits, which the caller must not notice.
 #[tokio::test]
 async fn a_pop_with_ack_waits_for_a_delayed_job() {
@@ -164,4 +138,38 @@ async fn a_pop_with_ack_waits_for_a_delayed_job() {
     let popped =
         web::ask(&cluster.endpoints(), "POST /v1/queue/pop/q?ack=true&wait=20s", b"").await;
     assert_eq!(popped.json().pointer("/items/0/payload").unwrap(), "late");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pop_with_ack_takes_one_job_if_the_reply_from_redis_is_lost() {
+        for down in [LONG, BRIEF] {
+            let redis = start_redis().await;
+            let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), down).await;
+            let cluster = start_node(Role::Queue, Some(relay.port)).await;
+            push_three_jobs(&cluster).await;
+            assert_one_job_taken(
+                &pop_as_victim(&cluster.endpoints()).await,
+                down,
+                (&cluster, &relay),
+            )
+            .await;
+        }
+    }
+
+    #[tokio::test]
+    async fn an_http_pop_with_ack_takes_one_job_if_its_reply_is_lost() {
+        let redis = start_redis().await;
+        let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), LONG).await;
+        let cluster = start_node(Role::Queue, Some(relay.port)).await;
+        push_three_jobs(&cluster).await;
+        let line = format!("POST /v1/queue/pop/q?ack=true&wait=20s&owner={VICTIM}");
+        let problem = web::ask(&cluster.endpoints(), &line, b"").await.json();
+        assert_eq!(problem.get("outcome"), Some(&"unknown".into()), "{problem}");
+        assert_eq!(problem.get("retryable"), Some(&false.into()), "{problem}");
+        relay.end_outage();
+        assert_eq!(ready_count(&cluster).await, 2);
+    }
 }

@@ -214,100 +214,6 @@ async fn a_lost_lease_kills_the_command() {
     assert_eq!(work.code().await, 0);
 }
 
-#[tokio::test]
-async fn the_library_deduplicates_pushes_and_renews_leases() {
-    let cluster = start().await;
-    let client = cluster.client("library");
-    let producer = Producer::new(&client, "q").unwrap();
-    let job = Job::new("hello").header("lang", "en");
-    assert_eq!(producer.push(&job).await.unwrap().status, Status::Created);
-    assert!(matches!(producer.push(&job).await.unwrap().status, Status::Duplicate(_)));
-    let large: Vec<_> = (0..8).map(|_| Job::new(vec![7; 400 * 1024])).collect();
-    assert_eq!(producer.push_all(&large).await.unwrap().len(), 8);
-
-    let options = ConsumerOptions::new("library").lease(Duration::from_secs(3));
-    let consumer = Consumer::new(&client, "q", options).unwrap();
-    let kept = consumer.next(Duration::ZERO).await.unwrap().unwrap();
-    assert_eq!((kept.payload(), kept.header("lang")), (&b"hello"[..], Some("en")));
-    sleep(Duration::from_secs(5)).await;
-    assert!(kept.is_valid());
-    kept.ack().await.unwrap();
-
-    let dropped = consumer.next(Duration::ZERO).await.unwrap().unwrap();
-    let id = dropped.id().clone();
-    let late = dropped.delivered();
-    drop(dropped);
-    tokio::time::timeout(Duration::from_secs(6), late.lost()).await.unwrap();
-    // The lease expires in cluster time, which falls behind the client's clock during an election.
-    let is_ready = async || (stats(&cluster).await["ready"] == large.len()).then_some(());
-    cluster.wait_until("the dropped job to be ready again", is_ready).await;
-    let again = consumer.next(Duration::ZERO).await.unwrap().unwrap();
-    assert_eq!((again.id(), again.attempt()), (&id, 2), "at the head, and counted");
-
-    cluster.dsctl(&["queue", "purge", "q", "--confirm", "q"]).await.expect(0);
-    tokio::time::timeout(Duration::from_secs(5), again.lost()).await.unwrap();
-    assert!(matches!(again.ack().await, Err(QueueError::Stale { .. })));
-    assert!(consumer.next(Duration::from_millis(300)).await.unwrap().is_none());
-}
-
-#[tokio::test]
-async fn a_library_worker_settles_every_job_and_shuts_down_gracefully() {
-    let cluster = start().await;
-    let client = cluster.client("worker");
-    let producer = Producer::new(&client, "q").unwrap();
-    for text in ["ack", "retry", "reject", "panic", "slow"] {
-        let job = Job::new(text).id(text).unwrap().backoff(Duration::ZERO, Duration::ZERO);
-        producer.push(job.max_attempts(2)).await.unwrap();
-    }
-    // Long enough to survive a stall or an election between two renewals.
-    let lease = Duration::from_secs(5);
-    let options = ConsumerOptions::new("worker").concurrency(3).lease(lease);
-    let consumer = Consumer::new(&client, "q", options).unwrap();
-    let stop = consumer.clone();
-    let calls = Arc::new(AtomicU32::new(0));
-    let counted = Arc::clone(&calls);
-    let working = tokio::spawn(async move {
-        let handler = move |job: dsync::queue::Delivered| {
-            let counted = Arc::clone(&counted);
-            async move {
-                counted.fetch_add(1, Ordering::SeqCst);
-                match (job.payload(), job.attempt()) {
-                    (b"retry", 1) => Err(Failure::retry_in(Duration::ZERO, "not yet")),
-                    (b"reject", _) => Err(Failure::reject("never")),
-                    (b"panic", _) => panic!("of the handler"),
-                    (b"slow", _) => {
-                        sleep(2 * lease).await;
-                        Ok(())
-                    }
-                    _ => Ok(()),
-                }
-            }
-        };
-        consumer.run(handler).await
-    });
-    cluster
-        .wait_until("all but the slow one to be settled", async || {
-            let now = stats(&cluster).await;
-            (now["dead"] == 2 && now["totals"]["acked"] == 2).then_some(())
-        })
-        .await;
-    producer.push(Job::new("ack")).await.unwrap();
-    cluster
-        .wait_until("a job that came while it waited", async || {
-            (stats(&cluster).await["totals"]["acked"] == 3).then_some(())
-        })
-        .await;
-    stop.shutdown();
-    working.await.unwrap().unwrap();
-    let left = stats(&cluster).await;
-    assert_eq!((&left["leased"], &left["totals"]["acked"]), (&0.into(), &4.into()), "{left:#}");
-    // The handler ran exactly 8 times: ack twice, retry twice, reject, panic twice, and slow.
-    assert_eq!(calls.load(Ordering::SeqCst), 8);
-    let shown = cluster.dsctl(&["queue", "dlq", "show", "q", "panic", "-o", "json"]).await.ok();
-    let said = shown.pointer("/errors/0").and_then(Value::as_str).unwrap();
-    assert_eq!(said, "the handler panicked: of the handler");
-}
-
 /// A job arrives while the worker gets SIGTERM. It must either run, or remain available with no
 /// attempt used.
 #[tokio::test]
@@ -403,4 +309,102 @@ async fn the_acknowledgements_of_quick_jobs_travel_with_pops() {
     }
     // The last jobs have no pop after them, and no acknowledgement waits long for a slow pop.
     assert!(entries < pops + JOBS / 10, "{entries} log entries for {pops} pops");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_library_deduplicates_pushes_and_renews_leases() {
+        let cluster = start().await;
+        let client = cluster.client("library");
+        let producer = Producer::new(&client, "q").unwrap();
+        let job = Job::new("hello").header("lang", "en");
+        assert_eq!(producer.push(&job).await.unwrap().status, Status::Created);
+        assert!(matches!(producer.push(&job).await.unwrap().status, Status::Duplicate(_)));
+        let large: Vec<_> = (0..8).map(|_| Job::new(vec![7; 400 * 1024])).collect();
+        assert_eq!(producer.push_all(&large).await.unwrap().len(), 8);
+
+        let options = ConsumerOptions::new("library").lease(Duration::from_secs(3));
+        let consumer = Consumer::new(&client, "q", options).unwrap();
+        let kept = consumer.next(Duration::ZERO).await.unwrap().unwrap();
+        assert_eq!((kept.payload(), kept.header("lang")), (&b"hello"[..], Some("en")));
+        sleep(Duration::from_secs(5)).await;
+        assert!(kept.is_valid());
+        kept.ack().await.unwrap();
+
+        let dropped = consumer.next(Duration::ZERO).await.unwrap().unwrap();
+        let id = dropped.id().clone();
+        let late = dropped.delivered();
+        drop(dropped);
+        tokio::time::timeout(Duration::from_secs(6), late.lost()).await.unwrap();
+        // The lease expires in cluster time, which falls behind the client's clock during an election.
+        let is_ready = async || (stats(&cluster).await["ready"] == large.len()).then_some(());
+        cluster.wait_until("the dropped job to be ready again", is_ready).await;
+        let again = consumer.next(Duration::ZERO).await.unwrap().unwrap();
+        assert_eq!((again.id(), again.attempt()), (&id, 2), "at the head, and counted");
+
+        cluster.dsctl(&["queue", "purge", "q", "--confirm", "q"]).await.expect(0);
+        tokio::time::timeout(Duration::from_secs(5), again.lost()).await.unwrap();
+        assert!(matches!(again.ack().await, Err(QueueError::Stale { .. })));
+        assert!(consumer.next(Duration::from_millis(300)).await.unwrap().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_library_worker_settles_every_job_and_shuts_down_gracefully() {
+        let cluster = start().await;
+        let client = cluster.client("worker");
+        let producer = Producer::new(&client, "q").unwrap();
+        for text in ["ack", "retry", "reject", "panic", "slow"] {
+            let job = Job::new(text).id(text).unwrap().backoff(Duration::ZERO, Duration::ZERO);
+            producer.push(job.max_attempts(2)).await.unwrap();
+        }
+        // Long enough to survive a stall or an election between two renewals.
+        let lease = Duration::from_secs(5);
+        let options = ConsumerOptions::new("worker").concurrency(3).lease(lease);
+        let consumer = Consumer::new(&client, "q", options).unwrap();
+        let stop = consumer.clone();
+        let calls = Arc::new(AtomicU32::new(0));
+        let counted = Arc::clone(&calls);
+        let working = tokio::spawn(async move {
+            let handler = move |job: dsync::queue::Delivered| {
+                let counted = Arc::clone(&counted);
+                async move {
+                    counted.fetch_add(1, Ordering::SeqCst);
+                    match (job.payload(), job.attempt()) {
+                        (b"retry", 1) => Err(Failure::retry_in(Duration::ZERO, "not yet")),
+                        (b"reject", _) => Err(Failure::reject("never")),
+                        (b"panic", _) => panic!("of the handler"),
+                        (b"slow", _) => {
+                            sleep(2 * lease).await;
+                            Ok(())
+                        }
+                        _ => Ok(()),
+                    }
+                }
+            };
+            consumer.run(handler).await
+        });
+        cluster
+            .wait_until("all but the slow one to be settled", async || {
+                let now = stats(&cluster).await;
+                (now["dead"] == 2 && now["totals"]["acked"] == 2).then_some(())
+            })
+            .await;
+        producer.push(Job::new("ack")).await.unwrap();
+        cluster
+            .wait_until("a job that came while it waited", async || {
+                (stats(&cluster).await["totals"]["acked"] == 3).then_some(())
+            })
+            .await;
+        stop.shutdown();
+        working.await.unwrap().unwrap();
+        let left = stats(&cluster).await;
+        assert_eq!((&left["leased"], &left["totals"]["acked"]), (&0.into(), &4.into()), "{left:#}");
+        // The handler ran exactly 8 times: ack twice, retry twice, reject, panic twice, and slow.
+        assert_eq!(calls.load(Ordering::SeqCst), 8);
+        let shown = cluster.dsctl(&["queue", "dlq", "show", "q", "panic", "-o", "json"]).await.ok();
+        let said = shown.pointer("/errors/0").and_then(Value::as_str).unwrap();
+        assert_eq!(said, "the handler panicked: of the handler");
+    }
 }

@@ -72,29 +72,6 @@ async fn prefetch_preserves_order_and_does_not_exceed_max_jobs() {
 }
 
 #[tokio::test]
-async fn prefetched_jobs_lose_no_attempt_in_an_outage() {
-    let (mut cluster, producer, _) = start().await;
-    let jobs: Vec<_> = (0..40).map(|n| job(&n.to_string()).max_attempts(1)).collect();
-    producer.push_many(&jobs).await.unwrap();
-    let script = "[ $DSYNC_JOB_ID = 20 ] || exit 0; touch \"$0/slow\"; \
-                  until [ -e \"$0/go-on\" ]; do sleep 0.1; done";
-    let log = cluster.folder().join("stderr");
-    let arguments = worker_arguments(&cluster, "q --drain --prefetch 10 --lease 10m", script);
-    let mut work = command(&cluster.endpoints(), &arguments);
-    work.stderr(File::create(&log).unwrap());
-    let mut work = tokio::process::Command::from(work).kill_on_drop(true).spawn().unwrap();
-    wait_for_file(&cluster, "slow").await;
-    cluster.kill_all();
-    // The outage outlasts a prefetched job's maximum wait plus the timeout of one call.
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    cluster.spawn_all().await;
-    File::create(cluster.folder().join("go-on")).unwrap();
-    assert!(work.wait().await.unwrap().success());
-    let said = std::fs::read_to_string(&log).unwrap();
-    assert!(said.contains("40 jobs: 40 done"), "{said}");
-}
-
-#[tokio::test]
 async fn a_command_gets_job_variables_and_its_stdout_becomes_the_result() {
     let (cluster, producer, queue) = start().await;
     queue.configure(Settings { lease_ms: Some(90_000), ..Settings::default() }).await.unwrap();
@@ -177,4 +154,31 @@ async fn a_worker_reports_a_cluster_outage_and_the_recovery() {
     assert!(said.starts_with("the cluster does not answer"), "before a pop gives up: {said}");
     cluster.spawn_all().await;
     cluster.wait_until("another note", async || says("the cluster answers again")).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn prefetched_jobs_lose_no_attempt_in_an_outage() {
+        let (mut cluster, producer, _) = start().await;
+        let jobs: Vec<_> = (0..40).map(|n| job(&n.to_string()).max_attempts(1)).collect();
+        producer.push_many(&jobs).await.unwrap();
+        let script = "[ $DSYNC_JOB_ID = 20 ] || exit 0; touch \"$0/slow\"; \
+                  until [ -e \"$0/go-on\" ]; do sleep 0.1; done";
+        let log = cluster.folder().join("stderr");
+        let arguments = worker_arguments(&cluster, "q --drain --prefetch 10 --lease 10m", script);
+        let mut work = command(&cluster.endpoints(), &arguments);
+        work.stderr(File::create(&log).unwrap());
+        let mut work = tokio::process::Command::from(work).kill_on_drop(true).spawn().unwrap();
+        wait_for_file(&cluster, "slow").await;
+        cluster.kill_all();
+        // The outage outlasts a prefetched job's maximum wait plus the timeout of one call.
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        cluster.spawn_all().await;
+        File::create(cluster.folder().join("go-on")).unwrap();
+        assert!(work.wait().await.unwrap().success());
+        let said = std::fs::read_to_string(&log).unwrap();
+        assert!(said.contains("40 jobs: 40 done"), "{said}");
+    }
 }

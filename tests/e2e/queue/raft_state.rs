@@ -35,31 +35,6 @@ async fn wait_for_same_state(cluster: &Cluster) -> u64 {
         .await
 }
 
-/// After a mixed load during which a follower is killed, all nodes have the same state.
-#[tokio::test]
-async fn all_nodes_have_the_same_state_after_load() {
-    let mut cluster = start_processes().await;
-    let before = wait_for_same_state(&cluster).await;
-    let queue = dsync_core::protocol::name::Name::parse("queue", "orders").unwrap();
-    let pause = Duration::from_millis(5);
-    let mix = Mix { producers: 4, consumers: 6, jobs: 3_000, rough: true, pause };
-    let load = Load::start(|name| cluster.client(name), &queue, 11, mix);
-    sleep(Duration::from_millis(800)).await;
-    let follower = (cluster.wait_for_leader().await.at + 1) % 3;
-    cluster.node(follower).kill();
-    sleep(Duration::from_millis(800)).await;
-    cluster.spawn_all().await;
-    let found = load.finish_and_check(&cluster.client("judge"), &queue, true).await;
-    let hash = wait_for_same_state(&cluster).await;
-    println!("{} jobs, state {hash:016x}", found.pushed);
-    assert_ne!(hash, before);
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    wait_for_same_state(&cluster).await;
-    QueueTestClient::new(cluster.client("audit"), "orders").assert_audit_passes().await;
-}
-
 /// Starts in-process nodes, because `dsd` has no setting for a snapshot every 40 entries.
 async fn start() -> Local {
     Local::start(Role::Queue, EngineOptions { snapshot_every: EVERY, ..EngineOptions::default() })
@@ -121,60 +96,6 @@ async fn assert_serves_restored_state(client: &QueueTestClient, leased: &Receipt
     assert_eq!(again, [Pushed::Duplicate { state: State::Done }], "the window is kept");
 }
 
-/// One node falls so far behind that it needs a snapshot, and another one is wiped.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_restored_from_a_snapshot_has_every_job() {
-    let mut local = start().await;
-    let client = QueueTestClient::new(local.client(), "q");
-    let behind = (local.leader().await + 1) % 3;
-    let last = local.status(behind).await.unwrap().last_log_index;
-    local.stop(behind).await;
-    let (leased, done) = create_jobs_in_every_state(&client).await;
-    append_many_entries(&local).await;
-    let before = observable_state(&client).await;
-    assert_eq!(before.0.len(), 8);
-    let leader = local.leader().await;
-    wait_until("the log to be purged", async || {
-        local.status(leader).await.filter(|view| view.purged > last)
-    })
-    .await;
-    local.run(behind).await;
-    let views = local.wait_for_convergence().await;
-    assert!(views[behind].snapshot > last && views[behind].purged > last, "{:?}", views[behind]);
-    local.transfer_leadership_to(behind).await;
-    assert_eq!(observable_state(&client).await, before);
-    assert_serves_restored_state(&client, &leased, &done).await;
-
-    let wiped = (behind + 1) % 3;
-    let old = local.status(wiped).await.unwrap().id;
-    local.stop(wiped).await;
-    local.wipe(wiped);
-    append_many_entries(&local).await;
-    let before = observable_state(&client).await;
-    local.run(wiped).await;
-    wait_until("the wiped node to vote again", async || {
-        let view = local.status(local.leader().await).await?;
-        let clean = view.voters.len() == 3 && view.learners.is_empty() && !view.joint;
-        (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
-    })
-    .await;
-    local.wait_for_convergence().await;
-    local.transfer_leadership_to(wiped).await;
-    assert_eq!(observable_state(&client).await, before);
-    assert_serves_restored_state(&client, &leased, &done).await;
-
-    // Restart all nodes, to check the state that they have on disk.
-    for at in 0..3 {
-        local.stop(at).await;
-    }
-    for at in 0..3 {
-        local.run(at).await;
-    }
-    local.leader().await;
-    local.wait_for_convergence().await;
-    assert_serves_restored_state(&client, &leased, &done).await;
-}
-
 /// `dsctl raft snapshot restore` brings back the saved state, and discards later changes.
 #[tokio::test]
 async fn restoring_a_backup_returns_queues_to_the_saved_state() {
@@ -201,4 +122,91 @@ async fn restoring_a_backup_returns_queues_to_the_saved_state() {
     assert_eq!(client.ack(vec![leased]).await, [Settled::Done], "it was leased in the backup");
     client.assert_audit_passes().await;
     wait_for_same_state(&cluster).await;
+}
+
+mod long {
+    use super::*;
+
+    /// After a mixed load during which a follower is killed, all nodes have the same state.
+    #[tokio::test]
+    async fn all_nodes_have_the_same_state_after_load() {
+        let mut cluster = start_processes().await;
+        let before = wait_for_same_state(&cluster).await;
+        let queue = dsync_core::protocol::name::Name::parse("queue", "orders").unwrap();
+        let pause = Duration::from_millis(5);
+        let mix = Mix { producers: 4, consumers: 6, jobs: 3_000, rough: true, pause };
+        let load = Load::start(|name| cluster.client(name), &queue, 11, mix);
+        sleep(Duration::from_millis(800)).await;
+        let follower = (cluster.wait_for_leader().await.at + 1) % 3;
+        cluster.node(follower).kill();
+        sleep(Duration::from_millis(800)).await;
+        cluster.spawn_all().await;
+        let found = load.finish_and_check(&cluster.client("judge"), &queue, true).await;
+        let hash = wait_for_same_state(&cluster).await;
+        println!("{} jobs, state {hash:016x}", found.pushed);
+        assert_ne!(hash, before);
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        wait_for_same_state(&cluster).await;
+        QueueTestClient::new(cluster.client("audit"), "orders").assert_audit_passes().await;
+    }
+
+    /// One node falls so far behind that it needs a snapshot, and another one is wiped.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_restored_from_a_snapshot_has_every_job() {
+        let mut local = start().await;
+        let client = QueueTestClient::new(local.client(), "q");
+        let behind = (local.leader().await + 1) % 3;
+        let last = local.status(behind).await.unwrap().last_log_index;
+        local.stop(behind).await;
+        let (leased, done) = create_jobs_in_every_state(&client).await;
+        append_many_entries(&local).await;
+        let before = observable_state(&client).await;
+        assert_eq!(before.0.len(), 8);
+        let leader = local.leader().await;
+        wait_until("the log to be purged", async || {
+            local.status(leader).await.filter(|view| view.purged > last)
+        })
+        .await;
+        local.run(behind).await;
+        let views = local.wait_for_convergence().await;
+        assert!(
+            views[behind].snapshot > last && views[behind].purged > last,
+            "{:?}",
+            views[behind]
+        );
+        local.transfer_leadership_to(behind).await;
+        assert_eq!(observable_state(&client).await, before);
+        assert_serves_restored_state(&client, &leased, &done).await;
+
+        let wiped = (behind + 1) % 3;
+        let old = local.status(wiped).await.unwrap().id;
+        local.stop(wiped).await;
+        local.wipe(wiped);
+        append_many_entries(&local).await;
+        let before = observable_state(&client).await;
+        local.run(wiped).await;
+        wait_until("the wiped node to vote again", async || {
+            let view = local.status(local.leader().await).await?;
+            let clean = view.voters.len() == 3 && view.learners.is_empty() && !view.joint;
+            (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
+        })
+        .await;
+        local.wait_for_convergence().await;
+        local.transfer_leadership_to(wiped).await;
+        assert_eq!(observable_state(&client).await, before);
+        assert_serves_restored_state(&client, &leased, &done).await;
+
+        // Restart all nodes, to check the state that they have on disk.
+        for at in 0..3 {
+            local.stop(at).await;
+        }
+        for at in 0..3 {
+            local.run(at).await;
+        }
+        local.leader().await;
+        local.wait_for_convergence().await;
+        assert_serves_restored_state(&client, &leased, &done).await;
+    }
 }

@@ -62,27 +62,6 @@ fn is_created(pushed: &Result<Outcome, Fault>) -> bool {
     pushed.as_ref() == Ok(&Outcome::Pushed(vec![Pushed::Created]))
 }
 
-/// Delayed jobs become ready on time in a queue that nobody uses, both after a delay that outlasts
-/// the queue's dispatcher and after a node restart.
-#[tokio::test]
-async fn delayed_jobs_become_ready_in_idle_queues() {
-    let redis = Redis::start(durable_redis_plan()).await;
-    let mut cluster = start(&redis, 1).await;
-    let user = QueueTestClient::new(cluster.client("hand"), "slow");
-    let delayed = |number, delay_ms| NewJob { delay_ms, ..job(number) };
-    user.create([delayed(1, 12_000)]).await;
-    user.at("restarted").create([delayed(2, 2_000)]).await;
-    cluster.node(0).kill();
-    cluster.spawn_all().await;
-    user.at("also").create([delayed(3, 12_000)]).await;
-    sleep(Duration::from_secs(13)).await;
-    // Listing does not sweep any queue, so it shows only what earlier sweeps found.
-    let list = Query::Queues { prefix: String::new(), after: None, limit: 10 };
-    let QueryResult::Queues { items, .. } = user.query(list).await else { panic!("no list") };
-    let ready: Vec<(&str, u64)> = items.iter().map(|q| (q.queue.as_str(), q.ready)).collect();
-    assert_eq!(ready, [("also", 1), ("restarted", 1), ("slow", 1)]);
-}
-
 #[tokio::test]
 async fn flushed_scripts_are_loaded_again() {
     let redis = Redis::start(durable_redis_plan()).await;
@@ -214,21 +193,46 @@ async fn blocking_pop_at(address: String) -> Result<QueueReply, Fault> {
         .result
 }
 
-/// While Redis is frozen, a push fails with a typed error within the caller's timeout. Pushes
-/// succeed again soon after Redis resumes.
-#[tokio::test]
-async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
-    let redis = Redis::start(durable_redis_plan()).await;
-    let cluster = start(&redis, 3).await;
-    assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
-    redis.suspend();
-    let begun = Instant::now();
-    let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
-    assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
-    assert_within(begun.elapsed(), Duration::from_millis(4_500));
-    sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
-    redis.resume();
-    let begun = Instant::now();
-    assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
-    assert_within(begun.elapsed(), Duration::from_secs(3));
+mod long {
+    use super::*;
+
+    /// Delayed jobs become ready on time in a queue that nobody uses, both after a delay that outlasts
+    /// the queue's dispatcher and after a node restart.
+    #[tokio::test]
+    async fn delayed_jobs_become_ready_in_idle_queues() {
+        let redis = Redis::start(durable_redis_plan()).await;
+        let mut cluster = start(&redis, 1).await;
+        let user = QueueTestClient::new(cluster.client("hand"), "slow");
+        let delayed = |number, delay_ms| NewJob { delay_ms, ..job(number) };
+        user.create([delayed(1, 12_000)]).await;
+        user.at("restarted").create([delayed(2, 2_000)]).await;
+        cluster.node(0).kill();
+        cluster.spawn_all().await;
+        user.at("also").create([delayed(3, 12_000)]).await;
+        sleep(Duration::from_secs(13)).await;
+        // Listing does not sweep any queue, so it shows only what earlier sweeps found.
+        let list = Query::Queues { prefix: String::new(), after: None, limit: 10 };
+        let QueryResult::Queues { items, .. } = user.query(list).await else { panic!("no list") };
+        let ready: Vec<(&str, u64)> = items.iter().map(|q| (q.queue.as_str(), q.ready)).collect();
+        assert_eq!(ready, [("also", 1), ("restarted", 1), ("slow", 1)]);
+    }
+
+    /// While Redis is frozen, a push fails with a typed error within the caller's timeout. Pushes
+    /// succeed again soon after Redis resumes.
+    #[tokio::test]
+    async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
+        let redis = Redis::start(durable_redis_plan()).await;
+        let cluster = start(&redis, 3).await;
+        assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
+        redis.suspend();
+        let begun = Instant::now();
+        let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
+        assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
+        assert_within(begun.elapsed(), Duration::from_millis(4_500));
+        sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
+        redis.resume();
+        let begun = Instant::now();
+        assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
+        assert_within(begun.elapsed(), Duration::from_secs(3));
+    }
 }

@@ -124,48 +124,6 @@ async fn a_backup_replaces_only_a_snapshot_of_the_same_data() {
 }
 
 #[tokio::test]
-async fn a_restore_that_fails_changes_nothing() {
-    let mut redis = start_redis(&[]).await;
-    let folder = TempDir::new().unwrap();
-    let here = folder.path();
-    set(&redis, "saved");
-    assert_exits(&mut save_command(here, &redis), 0, "saved");
-    set(&redis, "live");
-    assert_exits(&mut restore_command(here, "redis.rdb", &redis), 1, "stop it first");
-    redis.kill9();
-    let before = contents(redis.folder());
-    let good = fs::read(here.join("redis.rdb")).unwrap();
-    let mut turned = good.clone();
-    let value = good.windows(5).position(|bytes| bytes == b"saved").unwrap();
-    turned[value] ^= 1;
-    for (bytes, says) in [
-        (&[][..], "missing or empty"),
-        (good.split_at(value).0, "damaged"),
-        (&turned, "damaged"),
-        (b"NOPERM this user has no permissions\n", "damaged"),
-    ] {
-        fs::write(here.join("bad.rdb"), bytes).unwrap();
-        assert_exits(&mut restore_command(here, "bad.rdb", &redis), 1, says);
-        assert_eq!(contents(redis.folder()), before, "{says}");
-    }
-    assert_exits(&mut restore_command(here, "none.rdb", &redis), 1, "missing or empty");
-    for (options, timeout, says) in [
-        (["--no-such-option", "1"], "60", "ended before it could load"),
-        (["--key-load-delay", "60000000"], "1", "did not load the snapshot within 1 s"),
-        (["--rdb-key-save-delay", "8000000"], "3", "did not write its append-only file"),
-    ] {
-        assert_exits(
-            restore_command(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout),
-            1,
-            says,
-        );
-        assert_eq!(contents(redis.folder()), before, "{says}");
-    }
-    redis.restart().await;
-    assert_eq!(get(&redis).as_deref(), Some("live"));
-}
-
-#[tokio::test]
 async fn restoring_the_wrong_backup_can_be_undone() {
     let mut redis = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
@@ -349,4 +307,50 @@ async fn move_fails_safely_without_permissions_or_the_right_password() {
     assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
     assert_exits(&mut step("move", "admin", "60"), 0, "is shut down");
     assert_eq!(get(&new).as_deref(), Some("last"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_restore_that_fails_changes_nothing() {
+        let mut redis = start_redis(&[]).await;
+        let folder = TempDir::new().unwrap();
+        let here = folder.path();
+        set(&redis, "saved");
+        assert_exits(&mut save_command(here, &redis), 0, "saved");
+        set(&redis, "live");
+        assert_exits(&mut restore_command(here, "redis.rdb", &redis), 1, "stop it first");
+        redis.kill9();
+        let before = contents(redis.folder());
+        let good = fs::read(here.join("redis.rdb")).unwrap();
+        let mut turned = good.clone();
+        let value = good.windows(5).position(|bytes| bytes == b"saved").unwrap();
+        turned[value] ^= 1;
+        for (bytes, says) in [
+            (&[][..], "missing or empty"),
+            (good.split_at(value).0, "damaged"),
+            (&turned, "damaged"),
+            (b"NOPERM this user has no permissions\n", "damaged"),
+        ] {
+            fs::write(here.join("bad.rdb"), bytes).unwrap();
+            assert_exits(&mut restore_command(here, "bad.rdb", &redis), 1, says);
+            assert_eq!(contents(redis.folder()), before, "{says}");
+        }
+        assert_exits(&mut restore_command(here, "none.rdb", &redis), 1, "missing or empty");
+        for (options, timeout, says) in [
+            (["--no-such-option", "1"], "60", "ended before it could load"),
+            (["--key-load-delay", "60000000"], "1", "did not load the snapshot within 1 s"),
+            (["--rdb-key-save-delay", "8000000"], "3", "did not write its append-only file"),
+        ] {
+            assert_exits(
+                restore_command(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout),
+                1,
+                says,
+            );
+            assert_eq!(contents(redis.folder()), before, "{says}");
+        }
+        redis.restart().await;
+        assert_eq!(get(&redis).as_deref(), Some("live"));
+    }
 }

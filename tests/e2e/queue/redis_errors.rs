@@ -142,33 +142,6 @@ async fn pushes_fail_while_redis_cannot_write_to_its_disk() {
     wait_for_accepted_push(&cluster, &client).await;
 }
 
-#[tokio::test]
-async fn pushes_fail_while_redis_is_loading_its_data() {
-    // Each key takes 10 ms to load, and Redis answers requests between keys.
-    let args = [
-        ["--key-load-delay", "10000"],
-        ["--loading-process-events-interval-bytes", "1024"],
-        ["--rdbcompression", "no"],
-    ];
-    let args = args.concat().into_iter().map(str::to_owned).collect();
-    let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
-    let mut redis = Redis::start(plan).await;
-    let (cluster, client) = start(&redis).await;
-    for key in 0..600 {
-        run_redis_command(&redis, &["SET", &format!("key-{key}"), &"x".repeat(2_000)]);
-    }
-    run_redis_command(&redis, &["BGREWRITEAOF"]);
-    cluster
-        .wait_until("the file", async || {
-            let mut connection = redis.connection();
-            let info: String = redis::cmd("INFO").arg("persistence").query(&mut connection).ok()?;
-            info.contains("aof_rewrite_in_progress:0").then_some(())
-        })
-        .await;
-    tokio::join!(redis.restart(), wait_for_refusal(&cluster, &client, "is still loading its data"));
-    wait_for_accepted_push(&cluster, &client).await;
-}
-
 /// The configured port belongs to an HTTP server.
 #[tokio::test]
 async fn a_server_that_is_not_redis_is_reported_in_the_log() {
@@ -187,4 +160,39 @@ async fn a_server_that_is_not_redis_is_reported_in_the_log() {
     let node = &cluster.nodes[0];
     let logged = format!("the server at 127.0.0.1:{port} does not answer like Redis");
     cluster.wait_until(&logged, async || node.logged().contains(&logged).then_some(())).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn pushes_fail_while_redis_is_loading_its_data() {
+        // Each key takes 10 ms to load, and Redis answers requests between keys.
+        let args = [
+            ["--key-load-delay", "10000"],
+            ["--loading-process-events-interval-bytes", "1024"],
+            ["--rdbcompression", "no"],
+        ];
+        let args = args.concat().into_iter().map(str::to_owned).collect();
+        let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
+        let mut redis = Redis::start(plan).await;
+        let (cluster, client) = start(&redis).await;
+        for key in 0..600 {
+            run_redis_command(&redis, &["SET", &format!("key-{key}"), &"x".repeat(2_000)]);
+        }
+        run_redis_command(&redis, &["BGREWRITEAOF"]);
+        cluster
+            .wait_until("the file", async || {
+                let mut connection = redis.connection();
+                let info: String =
+                    redis::cmd("INFO").arg("persistence").query(&mut connection).ok()?;
+                info.contains("aof_rewrite_in_progress:0").then_some(())
+            })
+            .await;
+        tokio::join!(
+            redis.restart(),
+            wait_for_refusal(&cluster, &client, "is still loading its data")
+        );
+        wait_for_accepted_push(&cluster, &client).await;
+    }
 }

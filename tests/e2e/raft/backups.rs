@@ -77,17 +77,6 @@ async fn tokens_are_not_restored_into_a_cluster_with_a_different_secret() {
 }
 
 #[tokio::test]
-async fn backup_without_a_quorum_suggests_saving_from_a_data_directory() {
-    let mut cluster = machines::start(2, "").await;
-    cluster.node(1).kill();
-    let file = backup_path(&cluster);
-    for save in [&["backup", &file][..], &["raft", "snapshot", "save", &file]] {
-        let run = cluster.dsctl(&[save, &["--timeout", "3s"]].concat()).await;
-        assert!(run.expect(69).stderr.contains("--from"), "{run}");
-    }
-}
-
-#[tokio::test]
 async fn backup_succeeds_and_lists_roles_that_the_cluster_lacks() {
     let role = Some(Role::Queue);
     let lines = "STORE=raft".to_owned();
@@ -167,4 +156,19 @@ async fn backup_fails_and_keeps_the_previous_file_if_a_role_is_down() {
     jobs.kill_all();
     dsctl::run(&endpoints, &["backup", &file]).await.expect(69);
     assert_eq!(fs::read(&file).unwrap(), before);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn backup_without_a_quorum_suggests_saving_from_a_data_directory() {
+        let mut cluster = machines::start(2, "").await;
+        cluster.node(1).kill();
+        let file = backup_path(&cluster);
+        for save in [&["backup", &file][..], &["raft", "snapshot", "save", &file]] {
+            let run = cluster.dsctl(&[save, &["--timeout", "3s"]].concat()).await;
+            assert!(run.expect(69).stderr.contains("--from"), "{run}");
+        }
+    }
 }

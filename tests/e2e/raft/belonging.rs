@@ -88,67 +88,6 @@ fn failed_check_ids(found: &Diagnosis) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn nodes_with_join_form_one_cluster_on_init_and_never_a_second() {
-    let mut cluster = Cluster::prepare(Plan { size: 6, ..Plan::default() });
-    let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
-    cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
-    for at in [0, 1, 3] {
-        cluster.node(at).spawn();
-        cluster.nodes[at].wait_until_logged("dsctl cluster init").await;
-    }
-    let refused = cluster.dsctl(&["cluster", "init", "--timeout", "2s"]).await;
-    assert!(refused.expect(69).stderr.contains(&cluster.nodes[2].advertise), "{refused}");
-    cluster.node(2).spawn();
-    cluster.nodes[2].wait_until_logged("dsctl cluster init").await;
-    let found = Diagnosis::of(&addresses(&cluster, &[0, 1, 2])).await;
-    assert!(
-        found.document["root_cause"]["fix"].to_string().contains("dsctl cluster init"),
-        "{}",
-        found.run
-    );
-
-    // Send `cluster init` to a node that is not listed in `JOIN`.
-    dsctl::run(&cluster.nodes[3].listen, &["cluster", "init"]).await.expect(0);
-    cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
-    cluster.dsctl(&["cluster", "init"]).await.expect(73);
-    wait_for_voters(&cluster, &[0, 1, 2]).await;
-    cluster.nodes[3].wait_until_logged(WAITING_TO_BE_ADDED).await;
-    cluster.spawn_all().await;
-    change_members(&cluster, "add", &[3, 4, 5], "40s").await.ok();
-    remove(&mut cluster, &[0, 1, 2]).await;
-    let found = Diagnosis::of(&addresses(&cluster, &[3, 4, 5])).await;
-    found.expect_healthy();
-
-    // None of the addresses in this node's `JOIN` list has a running node any more.
-    let port = cluster.spare_port();
-    let old = cluster.raft_id(5).await;
-    cluster.node(5).kill();
-    cluster.node(5).wipe();
-    cluster.node(5).move_to(port);
-    cluster.node(5).spawn();
-    let add = ["cluster", "add", &cluster.nodes[5].listen];
-    cluster
-        .wait_until("it to be admitted", async || {
-            (cluster.dsctl(&add).await.code == 0).then_some(())
-        })
-        .await;
-    assert_ne!(cluster.raft_id(5).await, old);
-
-    for at in 0..3 {
-        cluster.node(at).wipe();
-        cluster.node(at).spawn();
-    }
-    // Run `cluster init` immediately after the start, as a script would.
-    let init = async || {
-        Some(dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await)
-            .filter(|run| run.code != 69)
-    };
-    cluster.wait_until("an answer", init).await.expect(73);
-    change_members(&cluster, "add", &[0], "40s").await.ok();
-    assert_lock_still_held(&cluster.nodes[0].listen).await;
-}
-
-#[tokio::test]
 async fn a_cluster_switched_to_join_still_replaces_a_wiped_node() {
     let mut cluster = Cluster::start(3).await;
     cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
@@ -165,51 +104,6 @@ async fn a_cluster_switched_to_join_still_replaces_a_wiped_node() {
     cluster.node(1).spawn();
     cluster.wait_for_rejoin("node-lock-2", old).await;
     assert_lock_still_held(&cluster.nodes[1].listen).await;
-}
-
-#[tokio::test]
-async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
-    let mut cluster = Cluster::start_alone(Plan { size: 4, ..Plan::default() }).await;
-    spawn_and_add(&mut cluster, &[1, 2, 3]).await;
-    let mut queue = start_queue_node(&mut cluster, &[1, 2, 3]).await;
-    remove(&mut cluster, &[0]).await;
-    let members = addresses(&cluster, &[1, 2, 3]);
-    for at in 1..4 {
-        cluster.nodes[at].set_peer_addresses(&[&members]);
-        restart(cluster.node(at)).await;
-        cluster.wait_for_convergence().await;
-    }
-    queue.kill();
-    cluster.node(0).wipe();
-    let join = format!("JOIN={}", cluster.nodes[0].advertise);
-    cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
-    cluster.node(0).spawn();
-    wait_until_serving(&cluster, &cluster.nodes[0]).await;
-    queue.spawn();
-    wait_until_serving(&cluster, &queue).await;
-    let status = async || {
-        assert_lock_still_held(&queue.listen).await;
-        Some(dsctl::run(&queue.listen, &["cluster", "status"]).await).filter(|run| run.code == 1)
-    };
-    let status = cluster.wait_until("the status to fail", status).await;
-    assert!(status.stdout.contains("more than one cluster of lock nodes"), "{status}");
-    for _ in 0..40 {
-        assert_lock_still_held(&queue.listen).await;
-    }
-    let found = wait_for_finding(&cluster, &members, "DS-NET-008").await;
-    assert!(found.run.expect(1).stdout.contains("node-lock-1"), "{}", found.run);
-    dsctl::run(&queue.listen, &["cluster", "accept"]).await.expect(73);
-
-    // A new node discovers both lock clusters, and forwards to neither.
-    let lines = format!(
-        "STORE=raft\nCLUSTER_ADDRESSES={}\nJOIN={}\n",
-        cluster.nodes[0].listen, queue.listen
-    );
-    let mut new = prepare_extra_node(&mut cluster, "node-queue-2", &lines);
-    new.role = Role::Queue;
-    new.spawn();
-    new.wait_until_logged(WAITING_TO_BE_ADDED).await;
-    dsctl::run(&new.listen, &["lock", "acquire", "kept", "--timeout", "2s"]).await.expect(69);
 }
 
 #[tokio::test]
@@ -304,32 +198,6 @@ async fn nodes_that_wait_to_be_added_get_no_request() {
 }
 
 #[tokio::test]
-async fn a_duplicate_of_a_running_voter_replaces_it_only_with_raft_replace() {
-    let mut cluster = Cluster::start(3).await;
-    let real = cluster.wait_for_leader().await.at;
-    let name = cluster.nodes[real].name.clone();
-    let id = cluster.raft_id(real).await;
-    let others = addresses(&cluster, &[(real + 1) % 3, (real + 2) % 3]);
-    let mut copy = prepare_extra_node(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
-    copy.spawn();
-    wait_for_finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
-    drop(
-        timeout(LONG / 4, cluster.nodes[real].wait_until_logged("same NODE_ID as a running voter"))
-            .await,
-    );
-    dsctl::run(&others, &["cluster", "members"]).await.expect(0);
-    let has_its_seat = async |cluster: &Cluster| {
-        let leader = cluster.wait_for_leader().await.at;
-        cluster.raft().await[leader].as_ref().unwrap().voters.iter().any(|(.., its)| *its == id)
-    };
-    cluster.node(real).kill();
-    sleep(Duration::from_secs(8)).await;
-    assert!(has_its_seat(&cluster).await);
-    dsctl::run(&others, &["raft", "replace", &name, "--timeout", "30s"]).await.expect(0);
-    assert!(!has_its_seat(&cluster).await);
-}
-
-#[tokio::test]
 async fn doctor_advises_deleting_a_removed_node_from_address_lists() {
     let mut cluster = Cluster::start(4).await;
     let queue = start_queue_node(&mut cluster, &[0, 1, 2, 3]).await;
@@ -341,4 +209,145 @@ async fn doctor_advises_deleting_a_removed_node_from_address_lists() {
     let fix =
         format!("remove {} from CLUSTER_ADDRESSES of node-queue-1", cluster.nodes[0].advertise);
     assert!(found.run.expect(0).stdout.contains(&fix), "{}", found.run);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn nodes_with_join_form_one_cluster_on_init_and_never_a_second() {
+        let mut cluster = Cluster::prepare(Plan { size: 6, ..Plan::default() });
+        let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
+        cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
+        for at in [0, 1, 3] {
+            cluster.node(at).spawn();
+            cluster.nodes[at].wait_until_logged("dsctl cluster init").await;
+        }
+        let refused = cluster.dsctl(&["cluster", "init", "--timeout", "2s"]).await;
+        assert!(refused.expect(69).stderr.contains(&cluster.nodes[2].advertise), "{refused}");
+        cluster.node(2).spawn();
+        cluster.nodes[2].wait_until_logged("dsctl cluster init").await;
+        let found = Diagnosis::of(&addresses(&cluster, &[0, 1, 2])).await;
+        assert!(
+            found.document["root_cause"]["fix"].to_string().contains("dsctl cluster init"),
+            "{}",
+            found.run
+        );
+
+        // Send `cluster init` to a node that is not listed in `JOIN`.
+        dsctl::run(&cluster.nodes[3].listen, &["cluster", "init"]).await.expect(0);
+        cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
+        cluster.dsctl(&["cluster", "init"]).await.expect(73);
+        wait_for_voters(&cluster, &[0, 1, 2]).await;
+        cluster.nodes[3].wait_until_logged(WAITING_TO_BE_ADDED).await;
+        cluster.spawn_all().await;
+        change_members(&cluster, "add", &[3, 4, 5], "40s").await.ok();
+        remove(&mut cluster, &[0, 1, 2]).await;
+        let found = Diagnosis::of(&addresses(&cluster, &[3, 4, 5])).await;
+        found.expect_healthy();
+
+        // None of the addresses in this node's `JOIN` list has a running node any more.
+        let port = cluster.spare_port();
+        let old = cluster.raft_id(5).await;
+        cluster.node(5).kill();
+        cluster.node(5).wipe();
+        cluster.node(5).move_to(port);
+        cluster.node(5).spawn();
+        let add = ["cluster", "add", &cluster.nodes[5].listen];
+        cluster
+            .wait_until("it to be admitted", async || {
+                (cluster.dsctl(&add).await.code == 0).then_some(())
+            })
+            .await;
+        assert_ne!(cluster.raft_id(5).await, old);
+
+        for at in 0..3 {
+            cluster.node(at).wipe();
+            cluster.node(at).spawn();
+        }
+        // Run `cluster init` immediately after the start, as a script would.
+        let init = async || {
+            Some(dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await)
+                .filter(|run| run.code != 69)
+        };
+        cluster.wait_until("an answer", init).await.expect(73);
+        change_members(&cluster, "add", &[0], "40s").await.ok();
+        assert_lock_still_held(&cluster.nodes[0].listen).await;
+    }
+
+    #[tokio::test]
+    async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
+        let mut cluster = Cluster::start_alone(Plan { size: 4, ..Plan::default() }).await;
+        spawn_and_add(&mut cluster, &[1, 2, 3]).await;
+        let mut queue = start_queue_node(&mut cluster, &[1, 2, 3]).await;
+        remove(&mut cluster, &[0]).await;
+        let members = addresses(&cluster, &[1, 2, 3]);
+        for at in 1..4 {
+            cluster.nodes[at].set_peer_addresses(&[&members]);
+            restart(cluster.node(at)).await;
+            cluster.wait_for_convergence().await;
+        }
+        queue.kill();
+        cluster.node(0).wipe();
+        let join = format!("JOIN={}", cluster.nodes[0].advertise);
+        cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
+        cluster.node(0).spawn();
+        wait_until_serving(&cluster, &cluster.nodes[0]).await;
+        queue.spawn();
+        wait_until_serving(&cluster, &queue).await;
+        let status = async || {
+            assert_lock_still_held(&queue.listen).await;
+            Some(dsctl::run(&queue.listen, &["cluster", "status"]).await)
+                .filter(|run| run.code == 1)
+        };
+        let status = cluster.wait_until("the status to fail", status).await;
+        assert!(status.stdout.contains("more than one cluster of lock nodes"), "{status}");
+        for _ in 0..40 {
+            assert_lock_still_held(&queue.listen).await;
+        }
+        let found = wait_for_finding(&cluster, &members, "DS-NET-008").await;
+        assert!(found.run.expect(1).stdout.contains("node-lock-1"), "{}", found.run);
+        dsctl::run(&queue.listen, &["cluster", "accept"]).await.expect(73);
+
+        // A new node discovers both lock clusters, and forwards to neither.
+        let lines = format!(
+            "STORE=raft\nCLUSTER_ADDRESSES={}\nJOIN={}\n",
+            cluster.nodes[0].listen, queue.listen
+        );
+        let mut new = prepare_extra_node(&mut cluster, "node-queue-2", &lines);
+        new.role = Role::Queue;
+        new.spawn();
+        new.wait_until_logged(WAITING_TO_BE_ADDED).await;
+        dsctl::run(&new.listen, &["lock", "acquire", "kept", "--timeout", "2s"]).await.expect(69);
+    }
+
+    #[tokio::test]
+    async fn a_duplicate_of_a_running_voter_replaces_it_only_with_raft_replace() {
+        let mut cluster = Cluster::start(3).await;
+        let real = cluster.wait_for_leader().await.at;
+        let name = cluster.nodes[real].name.clone();
+        let id = cluster.raft_id(real).await;
+        let others = addresses(&cluster, &[(real + 1) % 3, (real + 2) % 3]);
+        let mut copy =
+            prepare_extra_node(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
+        copy.spawn();
+        wait_for_finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
+        drop(
+            timeout(
+                LONG / 4,
+                cluster.nodes[real].wait_until_logged("same NODE_ID as a running voter"),
+            )
+            .await,
+        );
+        dsctl::run(&others, &["cluster", "members"]).await.expect(0);
+        let has_its_seat = async |cluster: &Cluster| {
+            let leader = cluster.wait_for_leader().await.at;
+            cluster.raft().await[leader].as_ref().unwrap().voters.iter().any(|(.., its)| *its == id)
+        };
+        cluster.node(real).kill();
+        sleep(Duration::from_secs(8)).await;
+        assert!(has_its_seat(&cluster).await);
+        dsctl::run(&others, &["raft", "replace", &name, "--timeout", "30s"]).await.expect(0);
+        assert!(!has_its_seat(&cluster).await);
+    }
 }

@@ -55,31 +55,35 @@ async fn a_copy_refuses_to_start_while_the_original_runs() {
 }
 
 #[tokio::test]
-async fn a_copy_that_has_missed_the_original_at_its_start_stops_alone() {
-    let mut cluster = copy_a_stopped_member().await;
-    // While the others are down, neither the copy nor the original can get ahead.
-    cluster.kill_all();
-    cluster.node(COPY).spawn();
-    cluster.nodes[COPY].wait_until_logged("listening").await;
-    // If the copy won the first election, the original would be the one that is behind.
-    cluster.node(COPY).signal(Signal::STOP);
-    for at in [ORIGINAL, 0, 1] {
-        cluster.node(at).spawn();
-    }
-    let copy = cluster.nodes.pop().unwrap();
-    machines::wait_until_all_roles_serve(&cluster).await;
-    machines::put(&cluster, "both").await;
-    cluster.nodes.push(copy);
-    cluster.node(COPY).signal(Signal::CONT);
-    assert_eq!(cluster.node(COPY).exit_code(LONG).await, 70);
-    assert_original_serves(&mut cluster).await;
-}
-
-#[tokio::test]
 async fn a_copy_replaces_an_original_that_has_stopped() {
     let mut cluster = copy_a_stopped_member().await;
     cluster.node(COPY).spawn();
     cluster.node(0).kill();
     machines::put(&cluster, "after").await;
     assert_eq!(machines::has(&cluster, "before").await, [true; 3]);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_copy_that_has_missed_the_original_at_its_start_stops_alone() {
+        let mut cluster = copy_a_stopped_member().await;
+        // While the others are down, neither the copy nor the original can get ahead.
+        cluster.kill_all();
+        cluster.node(COPY).spawn();
+        cluster.nodes[COPY].wait_until_logged("listening").await;
+        // If the copy won the first election, the original would be the one that is behind.
+        cluster.node(COPY).signal(Signal::STOP);
+        for at in [ORIGINAL, 0, 1] {
+            cluster.node(at).spawn();
+        }
+        let copy = cluster.nodes.pop().unwrap();
+        machines::wait_until_all_roles_serve(&cluster).await;
+        machines::put(&cluster, "both").await;
+        cluster.nodes.push(copy);
+        cluster.node(COPY).signal(Signal::CONT);
+        assert_eq!(cluster.node(COPY).exit_code(LONG).await, 70);
+        assert_original_serves(&mut cluster).await;
+    }
 }

@@ -156,32 +156,6 @@ async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
     assert_eq!(local.leader().await, leader, "it went on");
 }
 
-/// A new disk fails while the log is copied to it, and is replaced again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
-    let (mut local, disks) = start(Role::Lock).await;
-    let leader = local.leader().await;
-    let replaced = (leader + 1) % 3;
-    stop(&mut local, &disks, replaced).await;
-    disks[replaced].wipe();
-    // The slow disk lets the node become a learner, but keeps it from catching up.
-    disks[replaced].set_sync_delay(Duration::from_secs(4));
-    local.run(replaced).await;
-    wait_until("it to be taken in", async || {
-        local.status(leader).await.filter(|view| !view.learners.is_empty())
-    })
-    .await;
-    stop(&mut local, &disks, replaced).await;
-    disks[replaced].wipe();
-    local.run(replaced).await;
-    wait_until("it to vote", async || {
-        let view = local.status(leader).await?;
-        (view.voters.len() == 3 && view.learners.is_empty() && !view.joint).then_some(())
-    })
-    .await;
-    local.wait_for_convergence().await;
-}
-
 /// No node stops, and the leader reports the hung disk in its status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_reports_its_hung_disk() {
@@ -345,4 +319,34 @@ async fn a_snapshot_saved_from_a_data_directory_restores_into_a_new_cluster() {
     cluster.dsctl(&["raft", "snapshot", "restore", &file, "--yes"]).await.expect(0);
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["owner"], held["owner"], "{show:#}");
+}
+
+mod long {
+    use super::*;
+
+    /// A new disk fails while the log is copied to it, and is replaced again.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
+        let (mut local, disks) = start(Role::Lock).await;
+        let leader = local.leader().await;
+        let replaced = (leader + 1) % 3;
+        stop(&mut local, &disks, replaced).await;
+        disks[replaced].wipe();
+        // The slow disk lets the node become a learner, but keeps it from catching up.
+        disks[replaced].set_sync_delay(Duration::from_secs(4));
+        local.run(replaced).await;
+        wait_until("it to be taken in", async || {
+            local.status(leader).await.filter(|view| !view.learners.is_empty())
+        })
+        .await;
+        stop(&mut local, &disks, replaced).await;
+        disks[replaced].wipe();
+        local.run(replaced).await;
+        wait_until("it to vote", async || {
+            let view = local.status(leader).await?;
+            (view.voters.len() == 3 && view.learners.is_empty() && !view.joint).then_some(())
+        })
+        .await;
+        local.wait_for_convergence().await;
+    }
 }

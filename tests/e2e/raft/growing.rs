@@ -104,38 +104,6 @@ async fn longest_gap(client: Client, stop: CancellationToken) -> Duration {
     longest
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_grows_and_shrinks_under_load_while_leaders_are_killed() {
-    let mut cluster = Cluster::start_alone(Plan { size: 5, ..Plan::default() }).await;
-    let load = Load::start(&cluster, 5, Mix::default(), &["kill -9 of the leader"]);
-    let stop = CancellationToken::new();
-    let gap = tokio::spawn(longest_gap(cluster.client("gaps"), stop.clone()));
-    sleep(Duration::from_secs(2)).await;
-    spawn_and_add(&mut cluster, &[1, 2]).await;
-    for (verb, changed, voters) in
-        [("add", &[3, 4], &[0, 1, 2, 3, 4][..]), ("remove", &[0, 3], &[1, 2, 4])]
-    {
-        sleep(Duration::from_secs(2)).await;
-        cluster.spawn_all().await;
-        begin_member_change(&cluster, verb, changed).await;
-        sleep(Duration::from_millis(rand::random_range(0..300))).await;
-        let leader = cluster.wait_for_leader().await.at;
-        let fault = load.now();
-        cluster.node(leader).kill();
-        load.record_recovery(&cluster, "kill -9 of the leader", fault).await;
-        cluster.node(leader).spawn();
-        wait_for_voters(&cluster, voters).await;
-    }
-    for at in [0, 3] {
-        assert_eq!(cluster.node(at).exit_code(LONG).await, EXIT_REMOVED);
-    }
-    sleep(Duration::from_secs(2)).await;
-    stop.cancel();
-    println!("the longest gap between two grants: {:?}", gap.await.unwrap());
-    let report = load.finish(&cluster).await;
-    assert!(report.grants > 100, "hardly any work was done: {report}");
-}
-
 #[tokio::test]
 async fn a_removed_node_can_rejoin_only_after_its_data_is_wiped() {
     let mut cluster = grow_to_three_voters(4).await;
@@ -152,56 +120,6 @@ async fn a_removed_node_can_rejoin_only_after_its_data_is_wiped() {
     let added = spawn_and_add(&mut cluster, &[3]).await;
     assert!(added["advice"].to_string().contains("with 4 voters, only 1 can fail"), "{added:#}");
     assert_lock_still_held(&cluster.node(3).listen).await;
-}
-
-#[tokio::test]
-async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
-    let mut cluster = Cluster::start_alone(Plan::default()).await;
-    let data = cluster.node(0).data_dir.clone();
-    let image = cluster.folder().join("image");
-    cluster.node(0).kill();
-    assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
-    cluster.node(0).spawn();
-    cluster.wait_for_leader().await;
-    cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"]).await.expect(0);
-    spawn_and_add(&mut cluster, &[1, 2]).await;
-    restart_first_node_without_join(&mut cluster).await;
-    let found = Diagnosis::of(&cluster.endpoints()).await;
-    assert!(found.findings().iter().any(|(id, ..)| id == "DS-RAFT-017"), "{}", found.run);
-
-    let old = cluster.raft_id(0).await;
-    cluster.node(0).kill();
-    cluster.node(0).wipe();
-    std::fs::rename(image, data).unwrap();
-    cluster.wait_for_leader().await;
-    cluster.node(0).spawn();
-    assert_eq!(cluster.node(0).exit_code(LONG).await, 70);
-    assert!(cluster.node(0).tail(5).contains("older copy"), "{}", cluster.node(0).tail(5));
-
-    cluster.node(0).wipe();
-    cluster.node(0).spawn();
-    cluster.wait_for_rejoin("node-lock-1", old).await;
-    assert_lock_still_held(&cluster.node(0).listen).await;
-}
-
-#[tokio::test]
-async fn the_first_node_needs_join_to_remove_itself_and_can_rejoin_after_a_wipe() {
-    let mut cluster = grow_to_three_voters(3).await;
-    restart_first_node_without_join(&mut cluster).await;
-    let first = cluster.node(0).listen.clone();
-    let remove = ["cluster", "remove", "node-lock-1", "--timeout", "30s"];
-    let refused = dsctl::run(&first, &remove).await;
-    assert!(refused.expect(73).stderr.contains("restart node-lock-1 with JOIN="), "{refused}");
-    let join = format!("JOIN={}", cluster.nodes[1].advertise);
-    cluster.node(0).replace_peers(&join);
-    cluster.node(0).kill();
-    cluster.node(0).spawn();
-    cluster.wait_for_convergence().await;
-    dsctl::run(&first, &remove).await.expect(0);
-    assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
-    cluster.node(0).wipe();
-    spawn_and_add(&mut cluster, &[0]).await;
-    assert_lock_still_held(&first).await;
 }
 
 #[tokio::test]
@@ -273,29 +191,6 @@ async fn unsafe_removals_are_refused_and_stuck_additions_are_reported() {
     wait_for_voters(&cluster, &[0, 1, 2]).await;
 }
 
-#[tokio::test]
-async fn moved_members_find_each_other_through_addresses_in_the_raft_log() {
-    let mut cluster = grow_to_three_voters(3).await;
-    for at in 0..3 {
-        let port = cluster.spare_port();
-        cluster.node(at).kill();
-        cluster.node(at).move_to(port);
-        cluster.node(at).spawn();
-        let noted = async || {
-            let run = cluster.dsctl(&["cluster", "members", "-o", "json"]).await;
-            (run.code == 0 && run.json()["items"][at]["address"] == *cluster.nodes[at].listen)
-                .then_some(())
-        };
-        cluster.wait_until("the new address to be in the log", noted).await;
-        cluster.wait_for_convergence().await;
-    }
-    // By now, every address in the configuration files is out of date.
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_convergence().await;
-    assert_lock_still_held(&cluster.endpoints()).await;
-}
-
 /// Blocks large packets to a node, so that it gets hellos and heartbeats but no log entries.
 async fn block_log_replication(cluster: &Cluster, at: usize) {
     for other in &cluster.nodes {
@@ -330,20 +225,6 @@ async fn removing_a_voter_is_refused_until_the_remaining_quorum_catches_up() {
 }
 
 #[tokio::test]
-async fn add_times_out_and_names_the_link_if_replication_is_blocked() {
-    let mut cluster = Cluster::start_alone(Plan { proxied: true, ..Plan::default() }).await;
-    block_log_replication(&cluster, 2).await;
-    cluster.spawn_all().await;
-    let link = format!("link from node-lock-1 to {}", cluster.nodes[2].advertise);
-    let stuck = change_members(&cluster, "add", &[1, 2], "5s").await;
-    assert!(stuck.expect(75).to_string().contains(&link), "{stuck}");
-    let found = Diagnosis::of(&cluster.endpoints()).await;
-    assert!(found.run.expect(1).stdout.contains(&link), "{}", found.run);
-    cluster.faults.heal();
-    wait_for_voters(&cluster, &[0, 1, 2]).await;
-}
-
-#[tokio::test]
 async fn a_stuck_replacement_does_not_block_another_replacement() {
     let mut cluster = Cluster::start_plan(Plan { size: 5, proxied: true, ..Plan::default() }).await;
     let leader = cluster.wait_for_leader().await.at;
@@ -362,4 +243,130 @@ async fn a_stuck_replacement_does_not_block_another_replacement() {
         (view.id != old && view.voters.iter().any(|(.., id)| *id == view.id)).then_some(())
     };
     cluster.wait_until("the other one to vote", is_replaced).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_cluster_grows_and_shrinks_under_load_while_leaders_are_killed() {
+        let mut cluster = Cluster::start_alone(Plan { size: 5, ..Plan::default() }).await;
+        let load = Load::start(&cluster, 5, Mix::default(), &["kill -9 of the leader"]);
+        let stop = CancellationToken::new();
+        let gap = tokio::spawn(longest_gap(cluster.client("gaps"), stop.clone()));
+        sleep(Duration::from_secs(2)).await;
+        spawn_and_add(&mut cluster, &[1, 2]).await;
+        for (verb, changed, voters) in
+            [("add", &[3, 4], &[0, 1, 2, 3, 4][..]), ("remove", &[0, 3], &[1, 2, 4])]
+        {
+            sleep(Duration::from_secs(2)).await;
+            cluster.spawn_all().await;
+            begin_member_change(&cluster, verb, changed).await;
+            sleep(Duration::from_millis(rand::random_range(0..300))).await;
+            let leader = cluster.wait_for_leader().await.at;
+            let fault = load.now();
+            cluster.node(leader).kill();
+            load.record_recovery(&cluster, "kill -9 of the leader", fault).await;
+            cluster.node(leader).spawn();
+            wait_for_voters(&cluster, voters).await;
+        }
+        for at in [0, 3] {
+            assert_eq!(cluster.node(at).exit_code(LONG).await, EXIT_REMOVED);
+        }
+        sleep(Duration::from_secs(2)).await;
+        stop.cancel();
+        println!("the longest gap between two grants: {:?}", gap.await.unwrap());
+        let report = load.finish(&cluster).await;
+        assert!(report.grants > 100, "hardly any work was done: {report}");
+    }
+
+    #[tokio::test]
+    async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
+        let mut cluster = Cluster::start_alone(Plan::default()).await;
+        let data = cluster.node(0).data_dir.clone();
+        let image = cluster.folder().join("image");
+        cluster.node(0).kill();
+        assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
+        cluster.node(0).spawn();
+        cluster.wait_for_leader().await;
+        cluster
+            .dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"])
+            .await
+            .expect(0);
+        spawn_and_add(&mut cluster, &[1, 2]).await;
+        restart_first_node_without_join(&mut cluster).await;
+        let found = Diagnosis::of(&cluster.endpoints()).await;
+        assert!(found.findings().iter().any(|(id, ..)| id == "DS-RAFT-017"), "{}", found.run);
+
+        let old = cluster.raft_id(0).await;
+        cluster.node(0).kill();
+        cluster.node(0).wipe();
+        std::fs::rename(image, data).unwrap();
+        cluster.wait_for_leader().await;
+        cluster.node(0).spawn();
+        assert_eq!(cluster.node(0).exit_code(LONG).await, 70);
+        assert!(cluster.node(0).tail(5).contains("older copy"), "{}", cluster.node(0).tail(5));
+
+        cluster.node(0).wipe();
+        cluster.node(0).spawn();
+        cluster.wait_for_rejoin("node-lock-1", old).await;
+        assert_lock_still_held(&cluster.node(0).listen).await;
+    }
+
+    #[tokio::test]
+    async fn the_first_node_needs_join_to_remove_itself_and_can_rejoin_after_a_wipe() {
+        let mut cluster = grow_to_three_voters(3).await;
+        restart_first_node_without_join(&mut cluster).await;
+        let first = cluster.node(0).listen.clone();
+        let remove = ["cluster", "remove", "node-lock-1", "--timeout", "30s"];
+        let refused = dsctl::run(&first, &remove).await;
+        assert!(refused.expect(73).stderr.contains("restart node-lock-1 with JOIN="), "{refused}");
+        let join = format!("JOIN={}", cluster.nodes[1].advertise);
+        cluster.node(0).replace_peers(&join);
+        cluster.node(0).kill();
+        cluster.node(0).spawn();
+        cluster.wait_for_convergence().await;
+        dsctl::run(&first, &remove).await.expect(0);
+        assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
+        cluster.node(0).wipe();
+        spawn_and_add(&mut cluster, &[0]).await;
+        assert_lock_still_held(&first).await;
+    }
+
+    #[tokio::test]
+    async fn moved_members_find_each_other_through_addresses_in_the_raft_log() {
+        let mut cluster = grow_to_three_voters(3).await;
+        for at in 0..3 {
+            let port = cluster.spare_port();
+            cluster.node(at).kill();
+            cluster.node(at).move_to(port);
+            cluster.node(at).spawn();
+            let noted = async || {
+                let run = cluster.dsctl(&["cluster", "members", "-o", "json"]).await;
+                (run.code == 0 && run.json()["items"][at]["address"] == *cluster.nodes[at].listen)
+                    .then_some(())
+            };
+            cluster.wait_until("the new address to be in the log", noted).await;
+            cluster.wait_for_convergence().await;
+        }
+        // By now, every address in the configuration files is out of date.
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_convergence().await;
+        assert_lock_still_held(&cluster.endpoints()).await;
+    }
+
+    #[tokio::test]
+    async fn add_times_out_and_names_the_link_if_replication_is_blocked() {
+        let mut cluster = Cluster::start_alone(Plan { proxied: true, ..Plan::default() }).await;
+        block_log_replication(&cluster, 2).await;
+        cluster.spawn_all().await;
+        let link = format!("link from node-lock-1 to {}", cluster.nodes[2].advertise);
+        let stuck = change_members(&cluster, "add", &[1, 2], "5s").await;
+        assert!(stuck.expect(75).to_string().contains(&link), "{stuck}");
+        let found = Diagnosis::of(&cluster.endpoints()).await;
+        assert!(found.run.expect(1).stdout.contains(&link), "{}", found.run);
+        cluster.faults.heal();
+        wait_for_voters(&cluster, &[0, 1, 2]).await;
+    }
 }

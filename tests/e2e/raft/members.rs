@@ -280,53 +280,6 @@ async fn a_wiped_and_moved_node_rejoins_while_peer_lists_disagree() {
     assert_lock_kept_and_serving(&cluster, &held).await;
 }
 
-/// A replaced machine starts again with its old data and name. Because it started last, every
-/// node's directory has its address instead of its replacement's.
-#[tokio::test]
-async fn restarting_a_replaced_node_does_not_disconnect_its_replacement() {
-    let mut cluster = Cluster::start(3).await;
-    let held = acquire_replicated_lock(&cluster).await;
-    let leader = cluster.wait_for_leader().await;
-    let at = follower(&leader);
-    let old = cluster.raft_id(at).await;
-    let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
-    let folder = cluster.folder().join("former");
-    let node = cluster.node(at);
-    let name = node.name.clone();
-    let before = node.listen.clone();
-    node.kill();
-    let settings = std::fs::read_to_string(&node.env_file).unwrap_or_default();
-    let own = ["NODE_ID", "NODE_HOST", "NODE_PORT", "METRICS_ADDR", "DATA_DIR"];
-    let rest = settings.lines().filter(|line| !own.iter().any(|key| line.starts_with(key)));
-    let rest: String = rest.flat_map(|line| [line, "\n"]).collect();
-    assert!(std::fs::create_dir(&folder).is_ok());
-    let before: u16 = before.rsplit(':').next().and_then(|p| p.parse().ok()).unwrap_or_default();
-    let mut former = Node::prepare(&folder, &name, before, metrics, &rest);
-    assert!(std::fs::rename(&node.data_dir, &former.data_dir).is_ok());
-    node.move_to(port);
-    node.spawn();
-    cluster.wait_for_rejoin(&name, old).await;
-    cluster.wait_for_convergence().await;
-    former.spawn();
-    // Give the old node time to send its hello to the others.
-    sleep(Duration::from_secs(3)).await;
-    // The next election only succeeds if the remaining node can reach the replacement.
-    cluster.node(leader.at).kill();
-    cluster.wait_for_leader().await;
-    assert_lock_kept_and_serving(&cluster, &held).await;
-    assert!(former.is_running(), "{}", former.tail(5));
-    // The replacement must also be reachable as the leader after the old node has stopped.
-    former.kill();
-    cluster.node(leader.at).spawn();
-    cluster.wait_for_convergence().await;
-    cluster.dsctl(&["raft", "transfer", &name]).await.expect(0);
-    for (at, other) in cluster.nodes.iter().enumerate() {
-        let lock = format!("through-{at}");
-        dsctl::run(&other.listen, &["lock", "acquire", &lock, "-n"]).await.expect(0);
-        dsctl::run(&other.listen, &["raft", "probe", "-n", "1"]).await.expect(0);
-    }
-}
-
 /// Simulates a disk that was not yet mounted when the node first started at its new address.
 #[tokio::test]
 async fn a_moved_node_rejoins_after_starting_once_without_its_data() {
@@ -354,4 +307,56 @@ async fn a_moved_node_rejoins_after_starting_once_without_its_data() {
     cluster.node(leader.at).kill();
     cluster.wait_for_leader().await;
     assert_lock_kept_and_serving(&cluster, &held).await;
+}
+
+mod long {
+    use super::*;
+
+    /// A replaced machine starts again with its old data and name. Because it started last, every
+    /// node's directory has its address instead of its replacement's.
+    #[tokio::test]
+    async fn restarting_a_replaced_node_does_not_disconnect_its_replacement() {
+        let mut cluster = Cluster::start(3).await;
+        let held = acquire_replicated_lock(&cluster).await;
+        let leader = cluster.wait_for_leader().await;
+        let at = follower(&leader);
+        let old = cluster.raft_id(at).await;
+        let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
+        let folder = cluster.folder().join("former");
+        let node = cluster.node(at);
+        let name = node.name.clone();
+        let before = node.listen.clone();
+        node.kill();
+        let settings = std::fs::read_to_string(&node.env_file).unwrap_or_default();
+        let own = ["NODE_ID", "NODE_HOST", "NODE_PORT", "METRICS_ADDR", "DATA_DIR"];
+        let rest = settings.lines().filter(|line| !own.iter().any(|key| line.starts_with(key)));
+        let rest: String = rest.flat_map(|line| [line, "\n"]).collect();
+        assert!(std::fs::create_dir(&folder).is_ok());
+        let before: u16 =
+            before.rsplit(':').next().and_then(|p| p.parse().ok()).unwrap_or_default();
+        let mut former = Node::prepare(&folder, &name, before, metrics, &rest);
+        assert!(std::fs::rename(&node.data_dir, &former.data_dir).is_ok());
+        node.move_to(port);
+        node.spawn();
+        cluster.wait_for_rejoin(&name, old).await;
+        cluster.wait_for_convergence().await;
+        former.spawn();
+        // Give the old node time to send its hello to the others.
+        sleep(Duration::from_secs(3)).await;
+        // The next election only succeeds if the remaining node can reach the replacement.
+        cluster.node(leader.at).kill();
+        cluster.wait_for_leader().await;
+        assert_lock_kept_and_serving(&cluster, &held).await;
+        assert!(former.is_running(), "{}", former.tail(5));
+        // The replacement must also be reachable as the leader after the old node has stopped.
+        former.kill();
+        cluster.node(leader.at).spawn();
+        cluster.wait_for_convergence().await;
+        cluster.dsctl(&["raft", "transfer", &name]).await.expect(0);
+        for (at, other) in cluster.nodes.iter().enumerate() {
+            let lock = format!("through-{at}");
+            dsctl::run(&other.listen, &["lock", "acquire", &lock, "-n"]).await.expect(0);
+            dsctl::run(&other.listen, &["raft", "probe", "-n", "1"]).await.expect(0);
+        }
+    }
 }

@@ -28,32 +28,6 @@ async fn answer_as_old_node(name: String, address: String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_node_among_old_ones_serves_nothing_and_names_them() {
-    let mut nodes = prepare("25d4ce4").await;
-    let cluster = &mut nodes.cluster;
-    let mut old = JoinSet::new();
-    for node in &cluster.nodes[1..] {
-        old.spawn(answer_as_old_node(node.name.clone(), node.listen.clone()));
-    }
-    cluster.node(0).spawn();
-    let fix =
-        format!("upgrade the nodes at {}, {}", cluster.nodes[1].listen, cluster.nodes[2].listen);
-    cluster.nodes[0].wait_until_logged(&fix).await;
-
-    let refused = cluster.dsctl(&["lock", "show", "config", "--timeout", "3s"]).await;
-    assert!(refused.expect(69).stderr.contains(&fix), "{refused}");
-    let says_why = async || {
-        let ready = ask(&cluster.nodes[0].metrics, "GET /readyz", b"").await;
-        assert_eq!(ready.status, 503);
-        ready.text().contains(&fix).then_some(())
-    };
-    cluster.wait_until("the probe to give the reason", says_why).await;
-    let report = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.json();
-    let advice = report["root_cause"]["fix"].as_str().unwrap_or_default();
-    assert!(advice.starts_with("upgrade every node that runs the older version"), "{report:#}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_raises_the_format_and_each_node_takes_a_snapshot() {
     for commit in ["af809c8", "25d4ce4"] {
         let mut nodes = prepare(commit).await;
@@ -81,5 +55,37 @@ async fn a_majority_raises_the_format_and_each_node_takes_a_snapshot() {
             let log = node.logged();
             assert_eq!(log.matches("the data is upgraded").count(), 1, "{log}");
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_node_among_old_ones_serves_nothing_and_names_them() {
+        let mut nodes = prepare("25d4ce4").await;
+        let cluster = &mut nodes.cluster;
+        let mut old = JoinSet::new();
+        for node in &cluster.nodes[1..] {
+            old.spawn(answer_as_old_node(node.name.clone(), node.listen.clone()));
+        }
+        cluster.node(0).spawn();
+        let fix = format!(
+            "upgrade the nodes at {}, {}",
+            cluster.nodes[1].listen, cluster.nodes[2].listen
+        );
+        cluster.nodes[0].wait_until_logged(&fix).await;
+
+        let refused = cluster.dsctl(&["lock", "show", "config", "--timeout", "3s"]).await;
+        assert!(refused.expect(69).stderr.contains(&fix), "{refused}");
+        let says_why = async || {
+            let ready = ask(&cluster.nodes[0].metrics, "GET /readyz", b"").await;
+            assert_eq!(ready.status, 503);
+            ready.text().contains(&fix).then_some(())
+        };
+        cluster.wait_until("the probe to give the reason", says_why).await;
+        let report = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.json();
+        let advice = report["root_cause"]["fix"].as_str().unwrap_or_default();
+        assert!(advice.starts_with("upgrade every node that runs the older version"), "{report:#}");
     }
 }

@@ -233,20 +233,6 @@ fn count_moved_raft_files(nodes: &Opened) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raft_files_from_before_a_switch_to_redis_are_moved_away() {
-    for release in releases_with_cache_in_redis() {
-        let mut nodes = prepare_cache_with_both_stores(&release).await;
-        nodes.cluster.spawn_all().await;
-        nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
-        assert_values_preserved(&nodes, "redis").await;
-        assert_eq!(count_moved_raft_files(&nodes), 3);
-        for node in &nodes.cluster.nodes {
-            node.wait_until_logged("before-redis.").await;
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgraded_raft_files_stay_when_the_settings_select_redis() {
     let release = releases_with_cache_in_redis().pop().unwrap();
     let mut nodes = prepare_cache_with_both_stores(&release).await;
@@ -282,5 +268,19 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn cached_values_in_redis_from_earlier_releases_are_kept() {
         check_cache_of_each_release(true).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn raft_files_from_before_a_switch_to_redis_are_moved_away() {
+        for release in releases_with_cache_in_redis() {
+            let mut nodes = prepare_cache_with_both_stores(&release).await;
+            nodes.cluster.spawn_all().await;
+            nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
+            assert_values_preserved(&nodes, "redis").await;
+            assert_eq!(count_moved_raft_files(&nodes), 3);
+            for node in &nodes.cluster.nodes {
+                node.wait_until_logged("before-redis.").await;
+            }
+        }
     }
 }

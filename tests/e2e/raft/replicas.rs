@@ -342,11 +342,6 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     wait_until("the difference to be gone", repaired).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_node_with_another_state_than_the_majority_stops() {
-    assert_idle_divergent_node_is_detected(Role::Lock).await;
-}
-
 /// With only two nodes running, neither can tell which state is correct.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
@@ -394,5 +389,10 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_cache_node_with_another_state_than_the_majority_stops() {
         assert_idle_divergent_node_is_detected(Role::Cache).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_lock_node_with_another_state_than_the_majority_stops() {
+        assert_idle_divergent_node_is_detected(Role::Lock).await;
     }
 }

@@ -88,11 +88,6 @@ async fn assert_failover_with_disk_delays(delays_ms: [u64; 3]) {
 }
 
 #[tokio::test]
-async fn a_leader_is_replaced_although_one_disk_is_slow() {
-    assert_failover_with_disk_delays([0, 0, 700]).await;
-}
-
-#[tokio::test]
 async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
     // A write that waited for this lease would time out.
     let (cluster, disks) = start_with("CACHE_LEASE_MS=60000\n").await;
@@ -118,18 +113,6 @@ async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
 }
 
 #[tokio::test]
-async fn cluster_init_succeeds_on_slow_disks() {
-    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
-    let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
-    cluster.spawn_all().await;
-    join_all(cluster.nodes.iter().map(|node| node.wait_until_logged("event=node-started"))).await;
-    for disk in &disks {
-        disk.delay(1_000);
-    }
-    cluster.dsctl(&["cluster", "init", "--timeout", "5s"]).await.expect(0);
-}
-
-#[tokio::test]
 async fn a_leadership_transfer_to_the_only_node_with_a_slow_disk_is_refused() {
     let (cluster, disks) = start().await;
     disks[2].delay(400);
@@ -142,89 +125,6 @@ async fn a_leadership_transfer_to_the_only_node_with_a_slow_disk_is_refused() {
     cluster.wait_until("the median to rise", is_known_as_slow).await;
     let ran = cluster.dsctl(&["raft", "transfer", "m3", "--role", "queue"]).await;
     assert!(ran.expect(69).stderr.contains("the disk of m3 is slow"), "{ran}");
-}
-
-#[tokio::test]
-async fn doctor_only_warns_about_slow_disks_that_still_serve() {
-    let (cluster, disks) = start().await;
-    for disk in &disks {
-        disk.delay(500);
-    }
-    let only_warns = async || {
-        let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
-        let is_slow = findings.iter().any(|(id, ..)| id == "DS-WRITE-007");
-        (is_slow && findings.iter().all(|(_, status, _)| status == "warn")).then_some(())
-    };
-    cluster.wait_until("the doctor to warn of slow requests", only_warns).await;
-}
-
-#[tokio::test]
-async fn leadership_is_transferred_under_load_when_all_disks_are_slow() {
-    let (cluster, disks) = start().await;
-    for disk in &disks {
-        disk.delay(700);
-    }
-    let client = CacheTestClient::new(cluster.client("steady"));
-    let write = async |key| loop {
-        drop(client.set(key, "x").await);
-    };
-    let transfer = async {
-        wait_until_every_role_serves(&cluster.nodes[0]).await;
-        cluster.dsctl(&["raft", "transfer", "m3", "--role", "cache", "--timeout", "20s"]).await
-    };
-    tokio::select! {
-        _ = join_all(["a", "b", "c"].map(write)) => {}
-        ran = transfer => assert_eq!(ran.code, 0, "{ran:?}"),
-    }
-}
-
-#[tokio::test]
-async fn a_default_lease_survives_a_failover_to_a_slow_majority() {
-    let (mut cluster, disks) = start().await;
-    disks[2].delay(1_000);
-    let endpoints = cluster.endpoints();
-    // The holders start at different times, so that the leader dies just before one of them renews.
-    let hold = async |number: u64| {
-        sleep(Duration::from_secs(number)).await;
-        let arguments = ["lock", "run", &number.to_string(), "--", "sleep", "20"];
-        let ran = dsctl::run(&endpoints, &arguments).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-    };
-    tokio::join!(join_all((0..5).map(hold)), async {
-        sleep(Duration::from_secs(9)).await;
-        cluster.node(0).kill();
-    });
-}
-
-#[tokio::test]
-async fn a_leader_with_a_hung_disk_steps_down_and_its_memory_stays_bounded() {
-    let (mut cluster, disks) = start().await;
-    disks[0].hang();
-    wait_until_every_role_serves(&cluster.nodes[0]).await;
-    overwrite_large_values(&cluster, || {}).await;
-    let peak = Usage::of(cluster.nodes[0].pid().unwrap()).peak_kib * 1_024;
-    assert!(peak < 200 * MIB, "the node grew to {} MiB", peak / MIB);
-    assert_ne!(cluster.wait_for_leader().await.at, 0);
-    join_all(cluster.nodes.iter().map(wait_until_every_role_serves)).await;
-    wait_for_finding(&cluster, "DS-RAFT-011", "m1").await;
-    let status = cluster.dsctl(&["raft", "peers", "--role", "cache", "-o", "json"]).await.json();
-    let nodes = status["items"].as_array().unwrap();
-    assert_eq!(nodes.iter().filter(|node| node["state"] == "leader").count(), 1, "{status}");
-
-    disks[0].delay(0);
-    cluster.node(1).kill();
-    wait_until_every_role_serves(&cluster.nodes[0]).await;
-    assert_eq!(has(&cluster, "before").await, [true; 3]);
-}
-
-#[tokio::test]
-async fn doctor_reports_a_follower_that_receives_no_large_packets() {
-    let Some(network) = Namespace::enter() else { return };
-    let (cluster, _disks) = start().await;
-    network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
-    repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;
-    let (_, fix) = Diagnosis::wait_for_finding(&cluster, "but large ones do not, at m3").await;
-    assert!(fix.contains("check the MTU"), "{fix}");
 }
 
 /// Returns a new fencing token, job token and cache version.
@@ -372,5 +272,107 @@ mod long {
         // From now on every write needs the slow follower, so it must catch up.
         cluster.node(1).kill();
         wait_until_every_role_serves(&cluster.nodes[0]).await;
+    }
+
+    #[tokio::test]
+    async fn a_leader_is_replaced_although_one_disk_is_slow() {
+        assert_failover_with_disk_delays([0, 0, 700]).await;
+    }
+
+    #[tokio::test]
+    async fn cluster_init_succeeds_on_slow_disks() {
+        let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
+        let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
+        cluster.spawn_all().await;
+        join_all(cluster.nodes.iter().map(|node| node.wait_until_logged("event=node-started")))
+            .await;
+        for disk in &disks {
+            disk.delay(1_000);
+        }
+        cluster.dsctl(&["cluster", "init", "--timeout", "5s"]).await.expect(0);
+    }
+
+    #[tokio::test]
+    async fn doctor_only_warns_about_slow_disks_that_still_serve() {
+        let (cluster, disks) = start().await;
+        for disk in &disks {
+            disk.delay(500);
+        }
+        let only_warns = async || {
+            let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
+            let is_slow = findings.iter().any(|(id, ..)| id == "DS-WRITE-007");
+            (is_slow && findings.iter().all(|(_, status, _)| status == "warn")).then_some(())
+        };
+        cluster.wait_until("the doctor to warn of slow requests", only_warns).await;
+    }
+
+    #[tokio::test]
+    async fn leadership_is_transferred_under_load_when_all_disks_are_slow() {
+        let (cluster, disks) = start().await;
+        for disk in &disks {
+            disk.delay(700);
+        }
+        let client = CacheTestClient::new(cluster.client("steady"));
+        let write = async |key| loop {
+            drop(client.set(key, "x").await);
+        };
+        let transfer = async {
+            wait_until_every_role_serves(&cluster.nodes[0]).await;
+            cluster.dsctl(&["raft", "transfer", "m3", "--role", "cache", "--timeout", "20s"]).await
+        };
+        tokio::select! {
+            _ = join_all(["a", "b", "c"].map(write)) => {}
+            ran = transfer => assert_eq!(ran.code, 0, "{ran:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_default_lease_survives_a_failover_to_a_slow_majority() {
+        let (mut cluster, disks) = start().await;
+        disks[2].delay(1_000);
+        let endpoints = cluster.endpoints();
+        // The holders start at different times, so that the leader dies just before one of them renews.
+        let hold = async |number: u64| {
+            sleep(Duration::from_secs(number)).await;
+            let arguments = ["lock", "run", &number.to_string(), "--", "sleep", "20"];
+            let ran = dsctl::run(&endpoints, &arguments).await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        };
+        tokio::join!(join_all((0..5).map(hold)), async {
+            sleep(Duration::from_secs(9)).await;
+            cluster.node(0).kill();
+        });
+    }
+
+    #[tokio::test]
+    async fn a_leader_with_a_hung_disk_steps_down_and_its_memory_stays_bounded() {
+        let (mut cluster, disks) = start().await;
+        disks[0].hang();
+        wait_until_every_role_serves(&cluster.nodes[0]).await;
+        overwrite_large_values(&cluster, || {}).await;
+        let peak = Usage::of(cluster.nodes[0].pid().unwrap()).peak_kib * 1_024;
+        assert!(peak < 200 * MIB, "the node grew to {} MiB", peak / MIB);
+        assert_ne!(cluster.wait_for_leader().await.at, 0);
+        join_all(cluster.nodes.iter().map(wait_until_every_role_serves)).await;
+        wait_for_finding(&cluster, "DS-RAFT-011", "m1").await;
+        let status =
+            cluster.dsctl(&["raft", "peers", "--role", "cache", "-o", "json"]).await.json();
+        let nodes = status["items"].as_array().unwrap();
+        assert_eq!(nodes.iter().filter(|node| node["state"] == "leader").count(), 1, "{status}");
+
+        disks[0].delay(0);
+        cluster.node(1).kill();
+        wait_until_every_role_serves(&cluster.nodes[0]).await;
+        assert_eq!(has(&cluster, "before").await, [true; 3]);
+    }
+
+    #[tokio::test]
+    async fn doctor_reports_a_follower_that_receives_no_large_packets() {
+        let Some(network) = Namespace::enter() else { return };
+        let (cluster, _disks) = start().await;
+        network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
+        repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;
+        let (_, fix) = Diagnosis::wait_for_finding(&cluster, "but large ones do not, at m3").await;
+        assert!(fix.contains("check the MTU"), "{fix}");
     }
 }

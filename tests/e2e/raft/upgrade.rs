@@ -140,38 +140,43 @@ async fn no_role_finishes_its_upgrade_while_another_role_is_down() {
     assert_eq!(upgrade_status(nodes).await["finished"], true);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncommitted_format_change_is_shown_and_rules_out_a_downgrade() {
-    // Long election timeouts keep the leader from noticing its stopped followers before `--finish`.
-    let timers = Timers { election_min_ms: 2_000, election_max_ms: 4_000, ..Timers::default() };
-    let mut cluster = Local::start_unfinished(Role::Lock, PREVIOUS, timers).await;
-    let nodes = &cluster.endpoints();
-    let leader = cluster.leader().await;
-    wait_until_all_have_announced(nodes).await;
-    assert_eq!(upgrade_status(nodes).await.get("pending_format"), None);
-    let followers = [1, 2].map(|next| (leader + next) % 3);
-    for follower in followers {
-        cluster.stop(follower).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_uncommitted_format_change_is_shown_and_rules_out_a_downgrade() {
+        // Long election timeouts keep the leader from noticing its stopped followers before `--finish`.
+        let timers = Timers { election_min_ms: 2_000, election_max_ms: 4_000, ..Timers::default() };
+        let mut cluster = Local::start_unfinished(Role::Lock, PREVIOUS, timers).await;
+        let nodes = &cluster.endpoints();
+        let leader = cluster.leader().await;
+        wait_until_all_have_announced(nodes).await;
+        assert_eq!(upgrade_status(nodes).await.get("pending_format"), None);
+        let followers = [1, 2].map(|next| (leader + next) % 3);
+        for follower in followers {
+            cluster.stop(follower).await;
+        }
+        let finishing = run(nodes, "cluster upgrade --finish --timeout 3s").await;
+        let warning = "going back to the earlier version is no longer safe";
+        assert!([69, 75].contains(&finishing.code), "{finishing}");
+        assert!(finishing.stderr.contains(warning), "{finishing}");
+
+        // The pending format is in the Raft log, so it is still shown after a restart.
+        cluster.stop(leader).await;
+        cluster.run(leader).await;
+        let shown = async || Some(run(nodes, "cluster upgrade").await).filter(|run| run.code == 0);
+        let shown = wait_until("the node to answer", shown).await;
+        assert!(shown.to_string().contains(warning), "{shown}");
+        let shown = upgrade_status(nodes).await;
+        assert_eq!(shown["format"], json!(PREVIOUS.0));
+        assert_eq!(shown["pending_format"], json!(Format::LATEST.0));
+        assert!(status(nodes).await.to_string().contains(warning));
+
+        // Once a quorum is back, the upgrade finishes without another `--finish`.
+        cluster.run(followers[0]).await;
+        let finished =
+            async || Some(upgrade_status(nodes).await).filter(|it| it["finished"] == true);
+        let shown = wait_until("the raise to be committed", finished).await;
+        assert_eq!(shown.get("pending_format"), None);
     }
-    let finishing = run(nodes, "cluster upgrade --finish --timeout 3s").await;
-    let warning = "going back to the earlier version is no longer safe";
-    assert!([69, 75].contains(&finishing.code), "{finishing}");
-    assert!(finishing.stderr.contains(warning), "{finishing}");
-
-    // The pending format is in the Raft log, so it is still shown after a restart.
-    cluster.stop(leader).await;
-    cluster.run(leader).await;
-    let shown = async || Some(run(nodes, "cluster upgrade").await).filter(|run| run.code == 0);
-    let shown = wait_until("the node to answer", shown).await;
-    assert!(shown.to_string().contains(warning), "{shown}");
-    let shown = upgrade_status(nodes).await;
-    assert_eq!(shown["format"], json!(PREVIOUS.0));
-    assert_eq!(shown["pending_format"], json!(Format::LATEST.0));
-    assert!(status(nodes).await.to_string().contains(warning));
-
-    // Once a quorum is back, the upgrade finishes without another `--finish`.
-    cluster.run(followers[0]).await;
-    let finished = async || Some(upgrade_status(nodes).await).filter(|it| it["finished"] == true);
-    let shown = wait_until("the raise to be committed", finished).await;
-    assert_eq!(shown.get("pending_format"), None);
 }

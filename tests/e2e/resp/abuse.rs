@@ -70,26 +70,6 @@ async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
     tokio::join!(flooding, other.expect(&[("SET other 1", "+OK"), ("GET other", "$1 1")]));
 }
 
-#[tokio::test]
-async fn misbehaving_clients_are_refused_while_others_are_served() {
-    let nodes =
-        Nodes::start(false, "WRITE_STALL_MS=2000\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=5000")
-            .await;
-    let (mut silent, mut idle, mut half) =
-        (connect(&nodes, 0).await, connect(&nodes, 0).await, connect(&nodes, 0).await);
-    idle.ask("PING").await;
-    half.send(b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$100000\r\nabc").await;
-    broken_frames_end_the_connection(&nodes).await;
-    long_commands_are_refused_without_closing_the_connection(&nodes).await;
-    a_large_pipeline_can_be_sent_before_reading_replies(&nodes).await;
-    a_reader_that_never_reads_is_disconnected(&nodes).await;
-    assert!(half.reply().await.contains("the rest of the command did not arrive"));
-    // As with Redis, a new or idle connection may stay silent indefinitely.
-    silent.expect(&[("EXISTS half", ":0")]).await;
-    idle.expect(&[("PING", "+PONG")]).await;
-    nodes.cluster.nodes[0].assert_no_panic();
-}
-
 /// A client that has timed out writes at another node. Its first attempt must not undo that.
 #[tokio::test]
 async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
@@ -125,4 +105,28 @@ async fn a_flush_ends_while_the_cache_has_no_majority() {
     nodes.cluster.node(1).kill();
     nodes.cluster.node(2).kill();
     assert_eq!(client.ask("FLUSHDB").await, "", "the node closes the connection");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn misbehaving_clients_are_refused_while_others_are_served() {
+        let nodes =
+            Nodes::start(false, "WRITE_STALL_MS=2000\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=5000")
+                .await;
+        let (mut silent, mut idle, mut half) =
+            (connect(&nodes, 0).await, connect(&nodes, 0).await, connect(&nodes, 0).await);
+        idle.ask("PING").await;
+        half.send(b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$100000\r\nabc").await;
+        broken_frames_end_the_connection(&nodes).await;
+        long_commands_are_refused_without_closing_the_connection(&nodes).await;
+        a_large_pipeline_can_be_sent_before_reading_replies(&nodes).await;
+        a_reader_that_never_reads_is_disconnected(&nodes).await;
+        assert!(half.reply().await.contains("the rest of the command did not arrive"));
+        // As with Redis, a new or idle connection may stay silent indefinitely.
+        silent.expect(&[("EXISTS half", ":0")]).await;
+        idle.expect(&[("PING", "+PONG")]).await;
+        nodes.cluster.nodes[0].assert_no_panic();
+    }
 }

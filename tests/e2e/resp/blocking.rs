@@ -152,19 +152,6 @@ async fn workers_get_every_job_once_although_the_leader_is_killed() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_or_is_cut_off_sends_its_waiters_away() {
-    let mut nodes = Nodes::start(false, "").await;
-    nodes.make_leader(0).await;
-    let mut stopped = block(&nodes, 0, "BLPOP q 0", 1).await;
-    let mut cut_off = block(&nodes, 1, "BLPOP q 0", 1).await;
-    nodes.cluster.nodes[0].signal(Signal::TERM);
-    assert_eq!(stopped.reply().await, "");
-    assert_eq!(nodes.cluster.node(0).exit_code(Duration::from_secs(60)).await, 0);
-    nodes.cluster.node(2).kill();
-    assert_eq!(cut_off.reply().await, "");
-}
-
-#[tokio::test]
 async fn a_node_that_stops_lets_a_worker_record_the_job_that_it_has_popped() {
     let mut nodes = Nodes::start(false, "").await;
     nodes.make_leader(2).await;
@@ -200,4 +187,21 @@ async fn a_blocked_subscriber_gets_its_messages() {
     wait_for_blocked_clients(&nodes, 1, 1).await;
     connect(&nodes, 0).await.expect(&[("PUBLISH c x", ":0")]).await;
     assert_eq!(client.reply().await, ">3 $7 message $1 c $1 x");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_stops_or_is_cut_off_sends_its_waiters_away() {
+        let mut nodes = Nodes::start(false, "").await;
+        nodes.make_leader(0).await;
+        let mut stopped = block(&nodes, 0, "BLPOP q 0", 1).await;
+        let mut cut_off = block(&nodes, 1, "BLPOP q 0", 1).await;
+        nodes.cluster.nodes[0].signal(Signal::TERM);
+        assert_eq!(stopped.reply().await, "");
+        assert_eq!(nodes.cluster.node(0).exit_code(Duration::from_secs(60)).await, 0);
+        nodes.cluster.node(2).kill();
+        assert_eq!(cut_off.reply().await, "");
+    }
 }

@@ -119,7 +119,11 @@ async fn random_commands_match_real_redis_with_resp2() {
     assert_replies_match_redis(0, "HELLO 2").await;
 }
 
-#[tokio::test]
-async fn random_commands_match_real_redis_with_resp3() {
-    assert_replies_match_redis(1, "HELLO 3").await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn random_commands_match_real_redis_with_resp3() {
+        assert_replies_match_redis(1, "HELLO 3").await;
+    }
 }

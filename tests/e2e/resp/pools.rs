@@ -95,49 +95,53 @@ async fn idle_connections_hold_no_buffers() {
     check_idle_pool(&start("").await, &["SELECT", "0"]).await;
 }
 
-#[tokio::test]
-async fn idle_tls_connections_hold_no_buffers() {
-    let secret = ClusterSecret::new([1; 32]);
-    Access::of(std::slice::from_ref(&secret), Right::Admin).enter();
-    let cluster = start(&format!("CLUSTER_SECRET={}", secret.print())).await;
-    check_idle_pool(&cluster, &["AUTH", secret.token(Right::Writer).expose()]).await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-async fn simultaneous_long_commands_take_turns() {
-    let cluster = start("").await;
-    let before = peak_kib(&cluster);
-    let mut pool = open_pool(&cluster, CONNECTIONS, &["SELECT", "0"]).await;
-    let (echo, reply) = long_echo();
-    // Hold the last byte back, so that all commands are incomplete at the same time.
-    let (most, last) = echo.split_at(echo.len() - 1);
-    join_all(pool.iter_mut().map(|client| client.send(most))).await;
-    join_all(pool.iter_mut().map(|client| client.call(last, &reply))).await;
-    let grown = peak_kib(&cluster) - before;
-    assert!(grown < RESERVE_KIB, "the node grew by {grown} KiB");
-}
-
-#[tokio::test]
-async fn unread_replies_are_not_buffered_and_block_no_other_client() {
-    // More than the buffers of the sockets hold.
-    const REPLIES: usize = 12;
-    let cluster = start("").await;
-    // More connections than the node has large buffers.
-    let mut pool = open_pool(&cluster, 270, &["SELECT", "0"]).await;
-    let mut other = Client::open(&cluster, &["SELECT", "0"]).await;
-    let value = text(500_000);
-    other.call(&frame(["SET", "key", &value]), OK).await;
-    let before = peak_kib(&cluster);
-
-    let (echo, echoed) = long_echo();
-    let (get, got) = (frame(["GET", "key"]), bulk(&value));
-    let pipeline = [echo.clone(), get.repeat(REPLIES)].concat();
-    for client in &mut pool {
-        client.call(&pipeline, &echoed).await;
+    #[tokio::test]
+    async fn idle_tls_connections_hold_no_buffers() {
+        let secret = ClusterSecret::new([1; 32]);
+        Access::of(std::slice::from_ref(&secret), Right::Admin).enter();
+        let cluster = start(&format!("CLUSTER_SECRET={}", secret.print())).await;
+        check_idle_pool(&cluster, &["AUTH", secret.token(Right::Writer).expose()]).await;
     }
-    other.call(&echo, &echoed).await;
-    other.call(&get, &got).await;
-    pool.last_mut().unwrap().expect(&got.repeat(REPLIES)).await;
-    let grown = peak_kib(&cluster) - before;
-    assert!(grown < RESERVE_KIB / 2, "the node grew by {grown} KiB");
+
+    #[tokio::test]
+    async fn simultaneous_long_commands_take_turns() {
+        let cluster = start("").await;
+        let before = peak_kib(&cluster);
+        let mut pool = open_pool(&cluster, CONNECTIONS, &["SELECT", "0"]).await;
+        let (echo, reply) = long_echo();
+        // Hold the last byte back, so that all commands are incomplete at the same time.
+        let (most, last) = echo.split_at(echo.len() - 1);
+        join_all(pool.iter_mut().map(|client| client.send(most))).await;
+        join_all(pool.iter_mut().map(|client| client.call(last, &reply))).await;
+        let grown = peak_kib(&cluster) - before;
+        assert!(grown < RESERVE_KIB, "the node grew by {grown} KiB");
+    }
+
+    #[tokio::test]
+    async fn unread_replies_are_not_buffered_and_block_no_other_client() {
+        // More than the buffers of the sockets hold.
+        const REPLIES: usize = 12;
+        let cluster = start("").await;
+        // More connections than the node has large buffers.
+        let mut pool = open_pool(&cluster, 270, &["SELECT", "0"]).await;
+        let mut other = Client::open(&cluster, &["SELECT", "0"]).await;
+        let value = text(500_000);
+        other.call(&frame(["SET", "key", &value]), OK).await;
+        let before = peak_kib(&cluster);
+
+        let (echo, echoed) = long_echo();
+        let (get, got) = (frame(["GET", "key"]), bulk(&value));
+        let pipeline = [echo.clone(), get.repeat(REPLIES)].concat();
+        for client in &mut pool {
+            client.call(&pipeline, &echoed).await;
+        }
+        other.call(&echo, &echoed).await;
+        other.call(&get, &got).await;
+        pool.last_mut().unwrap().expect(&got.repeat(REPLIES)).await;
+        let grown = peak_kib(&cluster) - before;
+        assert!(grown < RESERVE_KIB / 2, "the node grew by {grown} KiB");
+    }
 }

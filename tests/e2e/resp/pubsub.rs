@@ -155,42 +155,6 @@ async fn a_resp3_subscriber_gets_pushes_between_its_replies() {
 }
 
 #[tokio::test]
-async fn no_message_is_lost_or_repeated_when_the_leader_dies() {
-    let mut nodes = Nodes::start(false, "").await;
-    let leader = nodes.cluster.wait_for_leader().await.at;
-    let [first, second] = [1, 2].map(|offset| (leader + offset) % 3);
-    let mut listener = subscriber(&nodes, first, "subscribe c").await;
-    let mut publisher = connect(&nodes, second).await;
-    let mut acknowledged = Vec::new();
-    for number in 0..200 {
-        publisher.send(&frame(["PUBLISH", "c", &number.to_string()])).await;
-        if number == 100 {
-            nodes.cluster.node(leader).kill();
-        }
-        if publisher.reply().await == ":0" {
-            acknowledged.push(number);
-        } else {
-            nodes.wait_until_serving(2).await;
-            publisher = connect(&nodes, second).await;
-        }
-    }
-    assert_eq!(acknowledged.last(), Some(&199));
-    let mut received: Vec<u32> = Vec::new();
-    while received.last() != Some(&199) {
-        let reply = listener.reply().await;
-        received.push(reply.rsplit(' ').next().unwrap().parse().expect("it stays connected"));
-    }
-    assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
-    assert!(acknowledged.iter().all(|number| received.contains(number)), "{received:?}");
-
-    let mut sentinel = subscriber(&nodes, first, "subscribe +sdown").await;
-    nodes.cluster.node(second).kill();
-    assert_eq!(listener.reply().await, "", "a node without a leader disconnects its subscribers");
-    assert_eq!(connect(&nodes, first).await.ask("SUBSCRIBE c").await, "");
-    confirm(&mut sentinel, "subscribe +odown", 2).await;
-}
-
-#[tokio::test]
 async fn a_restore_disconnects_the_subscribers() {
     let nodes = Nodes::start(false, "").await;
     let backup = nodes.cluster.folder().join("backup").display().to_string();
@@ -294,5 +258,49 @@ async fn an_acknowledged_message_arrives_before_a_later_unsubscription() {
         let mut listener = subscriber(&nodes, 1 + round % 2, "subscribe c").await;
         publisher.expect(&[("PUBLISH c last", ":0")]).await;
         assert_eq!(listener.ask("UNSUBSCRIBE").await, message("c", "last"));
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_message_is_lost_or_repeated_when_the_leader_dies() {
+        let mut nodes = Nodes::start(false, "").await;
+        let leader = nodes.cluster.wait_for_leader().await.at;
+        let [first, second] = [1, 2].map(|offset| (leader + offset) % 3);
+        let mut listener = subscriber(&nodes, first, "subscribe c").await;
+        let mut publisher = connect(&nodes, second).await;
+        let mut acknowledged = Vec::new();
+        for number in 0..200 {
+            publisher.send(&frame(["PUBLISH", "c", &number.to_string()])).await;
+            if number == 100 {
+                nodes.cluster.node(leader).kill();
+            }
+            if publisher.reply().await == ":0" {
+                acknowledged.push(number);
+            } else {
+                nodes.wait_until_serving(2).await;
+                publisher = connect(&nodes, second).await;
+            }
+        }
+        assert_eq!(acknowledged.last(), Some(&199));
+        let mut received: Vec<u32> = Vec::new();
+        while received.last() != Some(&199) {
+            let reply = listener.reply().await;
+            received.push(reply.rsplit(' ').next().unwrap().parse().expect("it stays connected"));
+        }
+        assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
+        assert!(acknowledged.iter().all(|number| received.contains(number)), "{received:?}");
+
+        let mut sentinel = subscriber(&nodes, first, "subscribe +sdown").await;
+        nodes.cluster.node(second).kill();
+        assert_eq!(
+            listener.reply().await,
+            "",
+            "a node without a leader disconnects its subscribers"
+        );
+        assert_eq!(connect(&nodes, first).await.ask("SUBSCRIBE c").await, "");
+        confirm(&mut sentinel, "subscribe +odown", 2).await;
     }
 }

@@ -67,35 +67,6 @@ async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
 }
 
 #[tokio::test]
-async fn abandoned_deletes_complete_and_spare_later_writes() {
-    let mut nodes = Nodes::start(true, "").await;
-    let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
-    for fault in ["kill", "pause", "cut"] {
-        let keys = fill_keys(&nodes, fault, 60).await;
-        if fault == "kill" {
-            nodes.make_leader(2).await;
-        }
-        match fault {
-            "kill" => nodes.cluster.node(2).kill(),
-            "pause" => nodes.cluster.nodes[2].signal(Signal::STOP),
-            _ => nodes.cluster.faults.isolate(&names[2], &[&names[0], &names[1]]),
-        }
-        let ends = async {
-            tokio::time::sleep(4 * SECOND).await;
-            nodes.cluster.faults.heal();
-            if fault == "pause" {
-                nodes.cluster.nodes[2].signal(Signal::CONT);
-            }
-        };
-        tokio::join!(delete_in_all_ways(&nodes, &keys), ends);
-        nodes.cluster.spawn_all().await;
-        nodes.wait_until_serving(3).await;
-        let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
-        wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
-    }
-}
-
-#[tokio::test]
 async fn no_old_value_stays_after_a_write_has_timed_out() {
     let mut nodes = Nodes::start(false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
@@ -191,29 +162,6 @@ async fn a_session_survives_two_saves_that_time_out() {
     nodes.cluster.nodes[1].signal(Signal::CONT);
     let wanted = format!("*10{}", " $6 second".repeat(10));
     wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
-}
-
-#[tokio::test]
-async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
-    let nodes = Nodes::start(false, "").await;
-    nodes.make_leader(2).await;
-    let keys = fill_keys(&nodes, "k", 600).await;
-    let (mut first, mut second) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
-    let others = &nodes.cluster.nodes[1..];
-    for node in others {
-        node.signal(Signal::STOP);
-    }
-    // The first batch stays unanswered, so the pipeline behind it is not sent before its timeout.
-    drop(timeout(SECOND / 5, first.ask("SET other x")).await);
-    let expiries: Vec<String> = keys.iter().map(|key| format!("EXPIRE {key} 600")).collect();
-    let replies = second.pipeline(&expiries).await;
-    for node in others {
-        node.signal(Signal::CONT);
-    }
-    assert_eq!(replies[0], "", "the node has no leader, so it closes the connection");
-    for key in [&keys[0], &keys[599]] {
-        wait_for_reply(&nodes, &format!("PERSIST {key}"), ":1").await;
-    }
 }
 
 #[tokio::test]
@@ -374,4 +322,60 @@ async fn a_flush_completes_after_its_client_or_node_is_gone() {
     wait_for_key_count(&nodes, 3).await;
     wait_for_reply(&nodes, "MGET z1 z2", "*2 $1 1 $3 new").await;
     assert_eq!(nodes.at(1).get("~1:k").await.unwrap().as_deref(), Some("1"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn abandoned_deletes_complete_and_spare_later_writes() {
+        let mut nodes = Nodes::start(true, "").await;
+        let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
+        for fault in ["kill", "pause", "cut"] {
+            let keys = fill_keys(&nodes, fault, 60).await;
+            if fault == "kill" {
+                nodes.make_leader(2).await;
+            }
+            match fault {
+                "kill" => nodes.cluster.node(2).kill(),
+                "pause" => nodes.cluster.nodes[2].signal(Signal::STOP),
+                _ => nodes.cluster.faults.isolate(&names[2], &[&names[0], &names[1]]),
+            }
+            let ends = async {
+                tokio::time::sleep(4 * SECOND).await;
+                nodes.cluster.faults.heal();
+                if fault == "pause" {
+                    nodes.cluster.nodes[2].signal(Signal::CONT);
+                }
+            };
+            tokio::join!(delete_in_all_ways(&nodes, &keys), ends);
+            nodes.cluster.spawn_all().await;
+            nodes.wait_until_serving(3).await;
+            let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
+            wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
+        let nodes = Nodes::start(false, "").await;
+        nodes.make_leader(2).await;
+        let keys = fill_keys(&nodes, "k", 600).await;
+        let (mut first, mut second) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
+        let others = &nodes.cluster.nodes[1..];
+        for node in others {
+            node.signal(Signal::STOP);
+        }
+        // The first batch stays unanswered, so the pipeline behind it is not sent before its timeout.
+        drop(timeout(SECOND / 5, first.ask("SET other x")).await);
+        let expiries: Vec<String> = keys.iter().map(|key| format!("EXPIRE {key} 600")).collect();
+        let replies = second.pipeline(&expiries).await;
+        for node in others {
+            node.signal(Signal::CONT);
+        }
+        assert_eq!(replies[0], "", "the node has no leader, so it closes the connection");
+        for key in [&keys[0], &keys[599]] {
+            wait_for_reply(&nodes, &format!("PERSIST {key}"), ":1").await;
+        }
+    }
 }

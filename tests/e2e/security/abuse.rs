@@ -399,17 +399,21 @@ async fn an_open_lock_node_survives_invalid_input_and_floods() {
     assert_node_survives_abuse(Role::Lock, false).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_lock_node_survives_invalid_input_and_floods() {
-    assert_node_survives_abuse(Role::Lock, true).await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_queue_node_survives_invalid_input_and_floods() {
-    assert_node_survives_abuse(Role::Queue, true).await;
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_closed_lock_node_survives_invalid_input_and_floods() {
+        assert_node_survives_abuse(Role::Lock, true).await;
+    }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_cache_node_survives_invalid_input_and_floods() {
-    assert_node_survives_abuse(Role::Cache, true).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_closed_queue_node_survives_invalid_input_and_floods() {
+        assert_node_survives_abuse(Role::Queue, true).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_closed_cache_node_survives_invalid_input_and_floods() {
+        assert_node_survives_abuse(Role::Cache, true).await;
+    }
 }

@@ -190,58 +190,6 @@ async fn nodes_with_a_custom_ca_must_match_their_node_and_cluster_names() {
     assert!(refused.stderr.contains("names dsync://prod/lock/"), "{refused}");
 }
 
-/// Follows the steps of a CA rotation: trust both CAs, replace the certificates, drop the old CA.
-#[tokio::test]
-async fn certificates_and_their_authority_are_replaced_without_a_restart() {
-    let (old, new) = (Authority::new(), Authority::new());
-    let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
-    let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
-    let lines_of = |authority: &Authority, node: &Node| {
-        authority.tls_settings(&node.name, &format!("dsync://prod/lock/{}", node.name))
-    };
-    cluster.nodes.iter().for_each(|node| append_settings(node, &lines_of(&old, node)));
-    let first = fingerprint_from_dsctl(&old).await;
-    let second = fingerprint_from_dsctl(&new).await;
-    Access { authorities: vec![first], ..Access::of(&[SECRET], Right::Admin) }.enter();
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let all_say = async |text: &str, times: usize| {
-        let have = async || {
-            cluster
-                .nodes
-                .iter()
-                .all(|node| node.logged().matches(text).count() >= times)
-                .then_some(())
-        };
-        cluster.wait_until(text, have).await;
-    };
-    let replace = |name: &str| {
-        for node in &cluster.nodes {
-            let file = format!("{}.{name}", node.name);
-            std::fs::rename(new.file(&file), old.file(&file)).unwrap();
-        }
-    };
-    let both = [old.ca(), new.ca()].map(|file| std::fs::read_to_string(file).unwrap());
-    std::fs::write(old.ca(), both.concat()).unwrap();
-    all_say("were read again", 1).await;
-    cluster.nodes.iter().for_each(|node| drop(lines_of(&new, node)));
-    replace("pem");
-    all_say("the earlier certificates stay in use", 1).await;
-    cluster.dsctl(&["lock", "acquire", "a"]).await.expect(0);
-    replace("key");
-    all_say("were read again", 2).await;
-    std::fs::copy(new.ca(), old.ca()).unwrap();
-    all_say("were read again", 3).await;
-
-    // A node that has never known the old CA is trusted by the others, and trusts them.
-    Access { authorities: vec![second], ..Access::of(&[SECRET], Right::Admin) }.enter();
-    cluster.node(0).kill();
-    cluster.node(0).spawn();
-    cluster.wait_for_convergence().await;
-    cluster.dsctl(&["lock", "acquire", "b", "--timeout", "20s"]).await.expect(0);
-    assert!(cluster.nodes.iter().skip(1).all(|node| node.start_count() == 1));
-}
-
 /// Both `--check-config` and startup reject certificates that the other nodes would not accept.
 #[tokio::test]
 async fn invalid_certificates_fail_the_config_check_and_startup() {
@@ -417,4 +365,60 @@ async fn a_node_reports_when_its_certificate_expires() {
         problem.what.summary.contains(&format!("expires at {}", params.not_after.date())),
         "{problem:?}"
     );
+}
+
+mod long {
+    use super::*;
+
+    /// Follows the steps of a CA rotation: trust both CAs, replace the certificates, drop the old CA.
+    #[tokio::test]
+    async fn certificates_and_their_authority_are_replaced_without_a_restart() {
+        let (old, new) = (Authority::new(), Authority::new());
+        let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
+        let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
+        let lines_of = |authority: &Authority, node: &Node| {
+            authority.tls_settings(&node.name, &format!("dsync://prod/lock/{}", node.name))
+        };
+        cluster.nodes.iter().for_each(|node| append_settings(node, &lines_of(&old, node)));
+        let first = fingerprint_from_dsctl(&old).await;
+        let second = fingerprint_from_dsctl(&new).await;
+        Access { authorities: vec![first], ..Access::of(&[SECRET], Right::Admin) }.enter();
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let all_say = async |text: &str, times: usize| {
+            let have = async || {
+                cluster
+                    .nodes
+                    .iter()
+                    .all(|node| node.logged().matches(text).count() >= times)
+                    .then_some(())
+            };
+            cluster.wait_until(text, have).await;
+        };
+        let replace = |name: &str| {
+            for node in &cluster.nodes {
+                let file = format!("{}.{name}", node.name);
+                std::fs::rename(new.file(&file), old.file(&file)).unwrap();
+            }
+        };
+        let both = [old.ca(), new.ca()].map(|file| std::fs::read_to_string(file).unwrap());
+        std::fs::write(old.ca(), both.concat()).unwrap();
+        all_say("were read again", 1).await;
+        cluster.nodes.iter().for_each(|node| drop(lines_of(&new, node)));
+        replace("pem");
+        all_say("the earlier certificates stay in use", 1).await;
+        cluster.dsctl(&["lock", "acquire", "a"]).await.expect(0);
+        replace("key");
+        all_say("were read again", 2).await;
+        std::fs::copy(new.ca(), old.ca()).unwrap();
+        all_say("were read again", 3).await;
+
+        // A node that has never known the old CA is trusted by the others, and trusts them.
+        Access { authorities: vec![second], ..Access::of(&[SECRET], Right::Admin) }.enter();
+        cluster.node(0).kill();
+        cluster.node(0).spawn();
+        cluster.wait_for_convergence().await;
+        cluster.dsctl(&["lock", "acquire", "b", "--timeout", "20s"]).await.expect(0);
+        assert!(cluster.nodes.iter().skip(1).all(|node| node.start_count() == 1));
+    }
 }

@@ -209,23 +209,6 @@ async fn a_revocation_sent_to_one_node_reaches_the_others() {
 }
 
 #[tokio::test]
-async fn a_revocation_that_reaches_only_a_minority_exits_75() {
-    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
-    let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
-    cluster.node(1).kill();
-    cluster.node(2).kill();
-    cluster.dsctl(&["token", "create", "more", "--role", "reader"]).await.expect(69);
-    // Revoke with the token itself first, and then repeat with the admin token.
-    for by in [token.clone(), SECRET.token(Right::Admin)] {
-        let mut revoke = dsctl::command(&cluster.endpoints(), &["token", "revoke", "ci"]);
-        revoke.env("DSCTL_TOKEN", by.expose());
-        let revoke = dsctl::run_command(revoke).await;
-        assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
-        assert_eq!(accepts_token(&cluster.nodes[0], &token).await, Some(false));
-    }
-}
-
-#[tokio::test]
 async fn a_revocation_that_misses_a_separate_cluster_endpoint_exits_75() {
     let of = |role| Plan {
         size: 1,
@@ -331,4 +314,25 @@ async fn only_admins_change_tokens_and_a_corrupt_token_store_prevents_startup() 
     node.spawn();
     assert_ne!(node.exit_code(Duration::from_secs(30)).await, 0);
     assert!(node.tail(5).contains("stored-tokens cannot be read"), "{}", node.tail(20));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_revocation_that_reaches_only_a_minority_exits_75() {
+        let mut cluster = machines::start(3, &enable_cluster_secret()).await;
+        let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
+        cluster.node(1).kill();
+        cluster.node(2).kill();
+        cluster.dsctl(&["token", "create", "more", "--role", "reader"]).await.expect(69);
+        // Revoke with the token itself first, and then repeat with the admin token.
+        for by in [token.clone(), SECRET.token(Right::Admin)] {
+            let mut revoke = dsctl::command(&cluster.endpoints(), &["token", "revoke", "ci"]);
+            revoke.env("DSCTL_TOKEN", by.expose());
+            let revoke = dsctl::run_command(revoke).await;
+            assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
+            assert_eq!(accepts_token(&cluster.nodes[0], &token).await, Some(false));
+        }
+    }
 }

@@ -217,32 +217,6 @@ fn usage(cluster: &Cluster) -> Vec<(u32, Usage)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_idle_clients_use_little_memory_and_allow_failover() {
-    raise_open_file_limit();
-    let mut cluster = Cluster::start(3).await;
-    let leader = cluster.wait_for_leader().await;
-    cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
-    let mut before = usage(&cluster);
-    let crowds =
-        cluster.nodes.iter().map(|node| open_idle_connections(&node.listen, 10_000 / 3 + 1));
-    let idle: Vec<Raw> = join_all(crowds).await.into_iter().flatten().collect();
-    assert!(idle.len() >= 10_000, "{} found a seat", idle.len());
-    for (pid, before) in &before {
-        let grown = Usage::of(*pid).resident_kib.saturating_sub(before.resident_kib);
-        println!("{} clients: grew by {grown} KiB", 10_000 / 3 + 1);
-        assert!(grown < GROWTH_KIB, "grew by {grown} KiB");
-    }
-    let dead = cluster.nodes[leader.at].pid();
-    cluster.node(leader.at).kill();
-    cluster.wait_for_leader().await;
-    let acquire = ["lock", "acquire", "after", "--timeout", "30s", "-o", "json"];
-    cluster.dsctl(&acquire).await.ok();
-    drop(idle);
-    before.retain(|(pid, _)| Some(*pid) != dead);
-    wait_for_resources_to_be_freed(&cluster, &before).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
     raise_open_file_limit();
     let cluster = Cluster::start(1).await;
@@ -270,4 +244,34 @@ async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
     }
     wait_for_resources_to_be_freed(&cluster, &before).await;
     cluster.dsctl(&["lock", "acquire", "after", "-o", "json"]).await.ok();
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn ten_thousand_idle_clients_use_little_memory_and_allow_failover() {
+        raise_open_file_limit();
+        let mut cluster = Cluster::start(3).await;
+        let leader = cluster.wait_for_leader().await;
+        cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
+        let mut before = usage(&cluster);
+        let crowds =
+            cluster.nodes.iter().map(|node| open_idle_connections(&node.listen, 10_000 / 3 + 1));
+        let idle: Vec<Raw> = join_all(crowds).await.into_iter().flatten().collect();
+        assert!(idle.len() >= 10_000, "{} found a seat", idle.len());
+        for (pid, before) in &before {
+            let grown = Usage::of(*pid).resident_kib.saturating_sub(before.resident_kib);
+            println!("{} clients: grew by {grown} KiB", 10_000 / 3 + 1);
+            assert!(grown < GROWTH_KIB, "grew by {grown} KiB");
+        }
+        let dead = cluster.nodes[leader.at].pid();
+        cluster.node(leader.at).kill();
+        cluster.wait_for_leader().await;
+        let acquire = ["lock", "acquire", "after", "--timeout", "30s", "-o", "json"];
+        cluster.dsctl(&acquire).await.ok();
+        drop(idle);
+        before.retain(|(pid, _)| Some(*pid) != dead);
+        wait_for_resources_to_be_freed(&cluster, &before).await;
+    }
 }

@@ -225,17 +225,6 @@ async fn rotate_secret(heading: &str) {
     site.run_commands(&format!("{}$run $files\n", steps.site)).await;
 }
 
-#[tokio::test]
-async fn documented_secret_rotation_works_with_env_files() {
-    rotate_secret("Only .env files").await;
-}
-
-/// Uses the unit's environment, credentials and user, but does not run systemd itself.
-#[tokio::test]
-async fn documented_secret_rotation_works_with_the_systemd_unit() {
-    rotate_secret("systemd").await;
-}
-
 /// The unit restarts a failed node indefinitely, except after errors that a restart cannot fix.
 #[test]
 fn the_systemd_unit_restarts_a_node_unless_the_error_is_permanent() {
@@ -244,4 +233,19 @@ fn the_systemd_unit_restarts_a_node_unless_the_error_is_permanent() {
     assert_eq!(unit.values("Restart"), ["on-failure"]);
     let [code] = unit.values("RestartPreventExitStatus")[..] else { panic!("one list") };
     assert_eq!(code, "64 77 78", "wrong arguments, a removed node, a wrong configuration");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn documented_secret_rotation_works_with_env_files() {
+        rotate_secret("Only .env files").await;
+    }
+
+    /// Uses the unit's environment, credentials and user, but does not run systemd itself.
+    #[tokio::test]
+    async fn documented_secret_rotation_works_with_the_systemd_unit() {
+        rotate_secret("systemd").await;
+    }
 }

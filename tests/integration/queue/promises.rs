@@ -35,13 +35,6 @@ fn the_state_machine_keeps_the_documented_guarantees() {
     assert_no_promise_is_broken(seeds(200).map(|seed| run_on_state_machine(seed, Format::LATEST)));
 }
 
-#[tokio::test]
-async fn redis_keeps_the_documented_guarantees() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let mut store = InRedis::new(&server);
-    assert_no_promise_is_broken(seeds(40).map(|seed| history(seed, &mut store)));
-}
-
 #[test]
 fn a_full_state_machine_recovers_without_an_operator() {
     for seed in seeds(40).step_by(10) {
@@ -113,5 +106,12 @@ mod long {
             let server = Redis::start(RedisPlan::default()).await;
             check_recovery(&mut InRedis::new(&server), seed);
         }
+    }
+
+    #[tokio::test]
+    async fn redis_keeps_the_documented_guarantees() {
+        let server = Redis::start(RedisPlan::default()).await;
+        let mut store = InRedis::new(&server);
+        assert_no_promise_is_broken(seeds(40).map(|seed| history(seed, &mut store)));
     }
 }

@@ -345,23 +345,6 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ("the last attempt is not the last", "attempts >= most then", "attempts > most then"),
 ];
 
-/// Verifies that the differential test detects each injected bug.
-#[tokio::test]
-async fn injected_script_bugs_are_detected() {
-    let server = Redis::start(RedisPlan::default()).await;
-    for (fault, line, instead) in FAULTS {
-        assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
-        redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
-        let mut scripts =
-            Scripts::load_from_sources(&server, &COMMANDS.replace(line, instead), READS);
-        let caught = (0..seeds()).find(|seed| {
-            run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err()
-        });
-        println!("{fault}: seen by seed {caught:?}");
-        assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
-    }
-}
-
 mod long {
     use super::*;
 
@@ -442,6 +425,23 @@ mod long {
                 }
             }
             assert!(seen.get("Pop job").is_some_and(|often| *often > 100), "{seen:#?}");
+        }
+    }
+
+    /// Verifies that the differential test detects each injected bug.
+    #[tokio::test]
+    async fn injected_script_bugs_are_detected() {
+        let server = Redis::start(RedisPlan::default()).await;
+        for (fault, line, instead) in FAULTS {
+            assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
+            redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
+            let mut scripts =
+                Scripts::load_from_sources(&server, &COMMANDS.replace(line, instead), READS);
+            let caught = (0..seeds()).find(|seed| {
+                run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err()
+            });
+            println!("{fault}: seen by seed {caught:?}");
+            assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
         }
     }
 }

@@ -48,29 +48,6 @@ fn provoke_redis_error(redis: &Redis, commands: &str) -> redis::Connection {
 }
 
 #[tokio::test]
-async fn redis_errors_are_diagnosed_on_queue_nodes() {
-    let mut failures = Vec::new();
-    let mut ports = Ports::claim();
-    for (args, commands, word) in sample_cases(CASES, 4) {
-        let args = args.replace("FREE", &ports.take().to_string());
-        let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
-        let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
-        let _open = if commands.is_empty() {
-            cluster.spawn_all().await;
-            None
-        } else {
-            start_until_healthy(&mut cluster).await;
-            Some(provoke_redis_error(&redis, commands))
-        };
-        let place = format!("127.0.0.1:{}", redis.port());
-        failures.extend(
-            check_root_cause(&cluster, &format!("{args} {commands}"), &[&place, word]).await,
-        );
-    }
-    assert_no_failures(&failures);
-}
-
-#[tokio::test]
 async fn a_client_is_told_why_the_nodes_never_connected() {
     let redis = redis(&["--rename-command", "EVALSHA", "hidden"]).await;
     let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
@@ -80,4 +57,31 @@ async fn a_client_is_told_why_the_nodes_never_connected() {
         run.stderr.contains("lacks a command").then_some(())
     };
     cluster.wait_until("a push to name the cause", is_told).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn redis_errors_are_diagnosed_on_queue_nodes() {
+        let mut failures = Vec::new();
+        let mut ports = Ports::claim();
+        for (args, commands, word) in sample_cases(CASES, 4) {
+            let args = args.replace("FREE", &ports.take().to_string());
+            let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
+            let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
+            let _open = if commands.is_empty() {
+                cluster.spawn_all().await;
+                None
+            } else {
+                start_until_healthy(&mut cluster).await;
+                Some(provoke_redis_error(&redis, commands))
+            };
+            let place = format!("127.0.0.1:{}", redis.port());
+            failures.extend(
+                check_root_cause(&cluster, &format!("{args} {commands}"), &[&place, word]).await,
+            );
+        }
+        assert_no_failures(&failures);
+    }
 }

@@ -14,12 +14,12 @@ use turmoil::Sim;
 
 use crate::cluster::recorder;
 use crate::hosts::{CLIENTS, Hosts, spawn_clients};
-use dsync_harness::{jobs, load};
 use dsync_harness::cache::journal::Journal;
 use dsync_harness::cache::test_client::CacheTestClient;
 use dsync_harness::history::SharedHistory;
 use dsync_harness::jobs::test_client::job;
 use dsync_harness::load::holdings::name;
+use dsync_harness::{jobs, load};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
