@@ -34,14 +34,18 @@ const REDIS_SAVED: &str = "Redis is backed up";
 /// Procedures run by `tests/containers/recipes.rs`.
 const IN_COMPOSE: [&str; 2] = ["Redis is backed up in Compose", "Redis is restored in Compose"];
 /// Procedures run by `tests/suites/rigs` and `tests/suites/upgrade/upgraded-in-compose`.
-const UPGRADES: [&str; 8] = [
+const UPGRADES: [&str; 12] = [
     "backup before the upgrade",
     "upgrade",
-    "Compose is stopped",
-    "Compose is started",
+    "Compose is upgraded",
     "pods are upgraded",
     "nine pods are upgraded",
+    "finish",
     "rollback",
+    "all nodes are restarted",
+    "pods are stopped",
+    "Compose is stopped",
+    "Compose is started",
     "Compose goes back",
 ];
 const REDIS_RESTORED: &str = "Redis is restored";
