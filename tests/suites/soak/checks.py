@@ -50,12 +50,12 @@ def stale_reads(events: Events) -> Iterator[str]:
     yield from (f"a session outlived its logout: {logout}" for logout in events["logout"] if logout["page"] is not None)
 
 
-def torn_transactions(events: Events, since: float) -> Iterator[str]:
-    """Transactions are atomic over several keys. Only pairs after `since` count, and either key may be evicted."""
+def torn_transactions(events: Events) -> Iterator[str]:
+    """Transactions are atomic over several keys. Either key may be evicted."""
     for pair in events["pair"]:
-        if pair["start"] > since and None not in (pair["left"], pair["right"]) and pair["left"] != pair["right"]:
+        if None not in (pair["left"], pair["right"]) and pair["left"] != pair["right"]:
             yield f"a transaction changed only one of its keys: {pair}"
-        if pair["start"] > since and pair["ttl"] == NO_TIME_TO_LIVE:
+        if pair["ttl"] == NO_TIME_TO_LIVE:
             yield f"a transaction left a key without its time to live: {pair}"
 
 
@@ -83,7 +83,7 @@ def frequent_exceptions(events: Events, minutes: float) -> Iterator[str]:
 
 
 def idle_loads(events: Events, minutes: float) -> Iterator[str]:
-    """Checks the loads that began `minutes` ago, with the upgrade. Without faults, each has at least 30 events in a minute."""
+    """Checks the loads that began `minutes` ago. Without faults, each has at least 30 events in a minute."""
     lists = ("reliable push", "reliable pop", "reliable removal", "plain push", "plain pop")
     counts = {kind: len(events[kind]) for kind in (*lists, "admission", "refusal", "publication", "message", "points", "invoice")}
     counts["banner"] = sum(str(read["key"]).startswith("banner") and read["version"] is not None for read in events["read"])

@@ -39,6 +39,8 @@ class Cluster:
         self.writer = credentials(self._terminal.type(GUIDE["check"]))
         self._reader = credentials(self._terminal.type("dsctl token create monitoring --role reader"))
         self._terminal.type(block("clients/sqs.md", "dsctl queue create celery"))
+        # The default window would outlast every freeze, and hide a push that fails to expire.
+        self._terminal.type("dsctl queue create invoices && dsctl queue limit invoices --dedup 1s")
         shutil.copy(self.survivor.file("dsync.pem"), ".")
 
     def _download(self, version: str) -> None:
@@ -46,11 +48,9 @@ class Cluster:
         shutil.copy(next((self._network.work / version).glob("*.deb")), self.survivor.file("."))
 
     def upgrade(self) -> None:
-        """Installs the package in `work/new`, and restarts all nodes together."""
+        """Installs the package in `work/new` on one machine at a time, and finishes the upgrade."""
         self._download("new")
-        self._terminal.type(GUIDE["backup before the upgrade"] + GUIDE["upgrade"])
-        # The default window would outlast every freeze, and hide a push that fails to expire.
-        self._terminal.type("dsctl queue create invoices && dsctl queue limit invoices --dedup 1s")
+        self._terminal.type(GUIDE["backup before the upgrade"] + GUIDE["upgrade"] + GUIDE["finish"])
 
     def power_off(self, number: int) -> None:
         self.collect_log(self.machines[number])

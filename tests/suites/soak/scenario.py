@@ -14,7 +14,7 @@ from application import HOSTS, Application
 from cluster import Cluster
 from faults import FINDINGS, injected, names
 from plan import Fault, Kind, keeps_majority
-from shop.journal import UPGRADED, Reader, record
+from shop.journal import Reader, record
 
 FAULT_SECONDS = 75
 # These describe the application and outlast a fault: Celery's long leases, dead letters, refused requests, and unread pages.
@@ -23,9 +23,9 @@ LASTING_FINDINGS = {"DS-WORK-003", "DS-WORK-004", "DS-WORK-007", "DS-WORK-008"}
 REPEATED_POWER_CUTS = "its machine has rebooted"
 SQS_FULL = "OverLimit"
 PUSHES = {"enqueue_order", "send_mail", "push_invoice"}
-FIRST_CALLS = {"enqueue_order", "send_mail", "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
+DJANGO_CALLS = {"enqueue_order", "send_mail", "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
 REDIS_CALLS = {"push_to_lists", "pop_reliably", "pop_plainly", "limit_rate", "publish"}
-CALLS = {*FIRST_CALLS, *REDIS_CALLS, "add_point", "replace_banner", "push_invoice", "take_invoices"}
+CALLS = {*DJANGO_CALLS, *REDIS_CALLS, "add_point", "replace_banner", "push_invoice", "take_invoices"}
 # Their timeout is so short that they may fail throughout a fault.
 IMPATIENT_CALLS = {"write_pair", "read_pair", "visit"}
 
@@ -38,7 +38,6 @@ class Scenario:
         self._usage: dict[str, list[int]] = {"memory": [], "disk": []}
         self._step = "start"
         self._start = time.time()
-        self._upgraded = float("inf")
 
     def _begin(self, step: str) -> None:
         self._step = step
@@ -101,13 +100,11 @@ class Scenario:
         self._expect("the doctor finds no fault", time.time(), 120, cluster_findings)
 
     def upgrade(self) -> None:
-        self._begin("upgrade")
-        self._expect_service(FIRST_CALLS)
+        self._begin("rolling upgrade")
+        self._expect_service(CALLS)
         self._sleep(15)
         self.cluster.upgrade()
-        UPGRADED.touch()
         self._expect_recovery()
-        self._upgraded = time.time()
 
     def round(self, pair: list[Fault]) -> None:
         self._begin(" + ".join(map(str, pair)))
@@ -158,9 +155,9 @@ class Scenario:
             self.cluster.collect_log(machine)
         violations = [checks.lost_tasks(events, stored), checks.double_grants(events), checks.stale_reads(events)]
         violations += [checks.lost_increments(events), checks.frequent_exceptions(events, (start - self._start) / 60)]
-        violations += [checks.torn_transactions(events, self._upgraded), self.application.refused_follow_ups(SQS_FULL)]
+        violations += [checks.torn_transactions(events), self.application.refused_follow_ups(SQS_FULL)]
         violations += [redis_checks.double_pops(events), redis_checks.exceeded_limits(events)]
-        violations += [redis_checks.broken_subscriptions(events), checks.idle_loads(events, (start - self._upgraded) / 60)]
+        violations += [redis_checks.broken_subscriptions(events), checks.idle_loads(events, (start - self._start) / 60)]
         violations += [retry_checks.double_changes(events), retry_checks.untested_retries(events, proxy.attempts())]
         for found in *violations, self.cluster.crashes:
             if problems := list(found):

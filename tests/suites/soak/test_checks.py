@@ -41,9 +41,9 @@ class Checks(unittest.TestCase):
             self.assertEqual(len(list(checks.stale_reads(journal(logout=[{"page": page}])))), violations)
 
     def test_a_transaction_sets_both_keys_and_their_time_to_live(self) -> None:
-        for start, right, ttl, violations in (11, 7, 60, 0), (11, None, 60, 0), (11, 6, 60, 1), (11, 7, -1, 1), (9, 6, -1, 0):
-            events = journal(pair=[{"start": start, "left": 7, "right": right, "ttl": ttl}])
-            self.assertEqual(len(list(checks.torn_transactions(events, since=10))), violations)
+        for right, ttl, violations in (7, 60, 0), (None, 60, 0), (6, 60, 1), (7, -1, 1):
+            events = journal(pair=[{"left": 7, "right": right, "ttl": ttl}])
+            self.assertEqual(len(list(checks.torn_transactions(events))), violations)
 
     def test_a_count_is_unique_within_its_window(self) -> None:
         for window, violations in (60, 1), (120, 0):

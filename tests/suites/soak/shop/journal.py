@@ -11,8 +11,6 @@ Events = defaultdict[str, list[Event]]
 FILE = Path("journal")
 # While one of these files exists, the application enqueues large tasks, or tasks that always fail.
 BACKLOG, BROKEN = Path("backlog"), Path("broken")
-# Once this file exists, the application also uses what the old release lacks.
-UPGRADED = Path("upgraded")
 
 
 def record(event: str, **fields: object) -> None:

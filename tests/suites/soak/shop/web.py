@@ -23,7 +23,7 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django_ratelimit import core as ratelimit
 
 from shop import impatient, limiter, lists, mail, news, proxied, tasks
-from shop.journal import BACKLOG, BROKEN, UPGRADED, record
+from shop.journal import BACKLOG, BROKEN, record
 from shop.recipes import block
 
 HOST = int(sys.argv[1])
@@ -177,8 +177,6 @@ TRAFFIC: list[tuple[Callable[[], None], float]] = [
     (count_request, 1),
     (hold_lock, 2),
     (run_cron_job, 1),
-]
-TRAFFIC_AFTER_UPGRADE: list[tuple[Callable[[], None], float]] = [
     (lists.push_to_lists, 4),
     (at_this_host(lists.pop_reliably), 0.5),
     (lists.pop_plainly, 0.5),
@@ -193,8 +191,4 @@ TRAFFIC_AFTER_UPGRADE: list[tuple[Callable[[], None], float]] = [
 
 django.setup()
 for arguments in TRAFFIC:
-    Thread(target=repeat, args=arguments).start()
-while not UPGRADED.exists():
-    time.sleep(1)
-for arguments in TRAFFIC_AFTER_UPGRADE:
     Thread(target=repeat, args=arguments).start()
