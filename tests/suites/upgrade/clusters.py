@@ -3,7 +3,6 @@
 import base64
 import json
 import os
-import random
 import shutil
 import signal
 import socket
@@ -35,10 +34,13 @@ def is_listening(port: int) -> bool:
 
 def free_ports(count: int) -> list[int]:
     """They are below the range of outgoing connections, which could take the port of a stopped node."""
-    while True:
-        ports = random.sample(range(20000, 30000), count)
+    # Tests that start together have close process ids, so they get different blocks even before either listens.
+    for attempt in range(100):
+        first = 20000 + (os.getpid() + attempt * 101) % 1000 * 10
+        ports = list(range(first, first + count))
         if not any(map(is_listening, ports)):
             return ports
+    raise AssertionError("no ports are free")
 
 
 def redis_data(*arguments: object) -> None:
@@ -159,8 +161,14 @@ class Cluster(ExitStack):
         self._init(programs)
         self.wait_for_all(programs)
 
-    def finish_upgrade(self, programs: Path) -> None:
-        """Founds the Raft group of a cache that was in Redis, and waits for all nodes."""
+    def replace(self, programs: Path, number: int) -> None:
+        """Restarts a node with these programs, and waits until the next one may be stopped."""
+        self.stop(number)
+        self.start(programs, number)
+        self.wait_for_all(programs)
+
+    def wait_for_conversion(self, programs: Path) -> None:
+        """Waits until all nodes serve the data of 0.1. A cache that was in Redis needs its Raft group founded first."""
         if self.redis:
             self._init(programs)
         self.wait_for_all(programs)
@@ -172,6 +180,9 @@ class Cluster(ExitStack):
     def save_files(self) -> None:
         """Copies the data directories of the stopped nodes, and saves Redis."""
         shutil.copytree(self.folder / "data", self.folder / "copy")
+        self.save_redis()
+
+    def save_redis(self) -> None:
         if self.redis:
             self.redis.save(self.folder / "redis.rdb")
 

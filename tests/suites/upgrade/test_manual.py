@@ -1,10 +1,9 @@
 """Programs that follow the manual of the latest release keep working: its commands, flags, settings, JSON fields and exit codes.
 
-OLD_PROGRAMS and NEW_PROGRAMS are folders with dsd and dsctl. The release's own help stands for its reference pages.
+The release's own help stands for its reference pages.
 """
 
 import json
-import os
 import re
 import subprocess
 import tempfile
@@ -12,14 +11,8 @@ import unittest
 from collections.abc import Iterator
 from pathlib import Path
 
+from cases import NEW, OLD
 from clusters import Cluster
-
-OLD, NEW = (Path(os.environ[name]).resolve() for name in ("OLD_PROGRAMS", "NEW_PROGRAMS"))
-
-# What the changelog names as removed.
-REMOVED_COMMAND = "cache lost"
-REMOVED_FIELD = "backup dsync.backup: .in_redis:"
-REMOVED_SETTINGS = {"WRITE_POLICY", "CACHE_MAX_DIRTY_MS", "CACHE_BYTES", "CACHE_ENTRIES", "CACHE_POLICY"}
 
 # They run in this order. {token} and {receipt} are those of the latest answer that has one.
 CALLS = """
@@ -56,6 +49,7 @@ cache invalidate --tag users
 cache get user
 token create shop --role writer
 cluster members
+cluster upgrade
 backup dsync.backup
 restore dsync.backup --yes
 """
@@ -116,20 +110,10 @@ class Manual(unittest.TestCase):
 
     def test_commands_and_flags(self) -> None:
         for program, at_least in ("dsctl", 500), ("dsd", 20):
-            old = {entry for entry in interface_of(OLD / program) if not entry.startswith(REMOVED_COMMAND)}
-            self.assert_kept(old, set(interface_of(NEW / program)), at_least)
+            self.assert_kept(set(interface_of(OLD / program)), set(interface_of(NEW / program)), at_least)
 
     def test_settings(self) -> None:
-        self.assert_kept(settings_of(OLD) - REMOVED_SETTINGS, settings_of(NEW), at_least=40)
-
-    def test_each_removed_setting_gives_one_warning(self) -> None:
-        with tempfile.TemporaryDirectory() as home:
-            variables = {"HOME": home, "NODE_TYPE": "all"} | dict.fromkeys(REMOVED_SETTINGS, "1")
-            command = [str(NEW / "dsd"), "--check-config"]
-            ended = subprocess.run(command, env=variables, cwd=home, capture_output=True, text=True, check=True)
-        for name in REMOVED_SETTINGS:
-            self.assertEqual(ended.stderr.count(f"{name} no longer has an effect"), 1, ended.stderr)
+        self.assert_kept(settings_of(OLD), settings_of(NEW), at_least=40)
 
     def test_exit_codes_and_json_fields(self) -> None:
-        old = {entry for entry in answers_of(OLD) if REMOVED_FIELD not in entry}
-        self.assert_kept(old, set(answers_of(NEW)), at_least=300)
+        self.assert_kept(set(answers_of(OLD)), set(answers_of(NEW)), at_least=300)

@@ -1,51 +1,30 @@
-"""Upgrades clusters of the latest release on both stores, and goes back, as docs/operate/upgrade.md says.
+"""Upgrades clusters of 0.1.4 on both stores by stopping all nodes, and goes back, as docs/operate/upgrade.md says."""
 
-OLD_PROGRAMS and NEW_PROGRAMS are folders with dsd and dsctl. KILLS is the number of first starts that are killed on each store.
-"""
-
-import os
 import signal
+import subprocess
+import tempfile
 import time
 import unittest
-from collections.abc import Iterable
-from pathlib import Path
 
+from cases import EXIT_NOT_FOUND, NEW, OLD, UpgradeCase
 from clusters import Cluster, until
 
-OLD, NEW = (Path(os.environ[name]).resolve() for name in ("OLD_PROGRAMS", "NEW_PROGRAMS"))
-KILLS = int(os.environ.get("KILLS", "3"))
-EXIT_NOT_FOUND = 66
+# The number of first starts that are killed on each store.
+KILLS = 18
+REMOVED_SETTINGS = ("WRITE_POLICY", "CACHE_MAX_DIRTY_MS", "CACHE_BYTES", "CACHE_ENTRIES", "CACHE_POLICY")
 
 
-class OnRaft(unittest.TestCase):
-    on_redis = False
+class Settings(unittest.TestCase):
+    def test_each_removed_setting_gives_one_warning(self) -> None:
+        with tempfile.TemporaryDirectory() as home:
+            variables = {"HOME": home, "NODE_TYPE": "all"} | dict.fromkeys(REMOVED_SETTINGS, "1")
+            command = [str(NEW / "dsd"), "--check-config"]
+            ended = subprocess.run(command, env=variables, cwd=home, capture_output=True, text=True, check=True)
+        for name in REMOVED_SETTINGS:
+            self.assertEqual(ended.stderr.count(f"{name} no longer has an effect"), 1, ended.stderr)
 
-    def setUp(self) -> None:
-        self.tokens: dict[str, int] = {}
 
-    def found(self, cluster: Cluster) -> None:
-        cluster.found(OLD)
-        self.write(cluster, OLD, "before")
-
-    def write(self, cluster: Cluster, programs: Path, name: str, at: Iterable[int] = ()) -> None:
-        """Stores a lock, a job and a value under that name."""
-        token = int(cluster.ask(programs, f"lock acquire {name} --ttl 1h --owner ann", at)["token"])
-        self.assertGreater(token, max(self.tokens.values(), default=0))
-        self.tokens[name] = token
-        cluster.ask(programs, f"queue push {name} job-{name} --id a", at)
-        cluster.ask(programs, f"cache set {name} value-{name}", at)
-
-    def assert_kept(self, cluster: Cluster, programs: Path, name: str, at: Iterable[int] = ()) -> None:
-        cluster.ask(programs, f"lock validate {name} --token {self.tokens[name]}", at)
-        self.assertEqual(cluster.ask(programs, f"queue job show {name} a", at)["payload"], f"job-{name}")
-        self.assertEqual(cluster.ask(programs, f"cache get {name}", at)["value"], f"value-{name}")
-
-    def assert_rolled_back(self, cluster: Cluster, then_write: str) -> None:
-        self.assert_kept(cluster, OLD, "before")
-        for words in ("queue", "job", "show", "after", "a"), ("cache", "get", "after"):
-            self.assertEqual(cluster.run(OLD, *words).returncode, EXIT_NOT_FOUND, words)
-        self.write(cluster, OLD, then_write)
-
+class OnRaft(UpgradeCase):
     def test_the_upgrade_keeps_all_data_and_both_ways_back_work(self) -> None:
         with Cluster(3, self.on_redis) as cluster:
             self.found(cluster)
@@ -54,16 +33,17 @@ class OnRaft(unittest.TestCase):
             cluster.save_files()
 
             cluster.start(NEW)
-            cluster.finish_upgrade(NEW)
+            cluster.wait_for_conversion(NEW)
             self.assert_kept(cluster, NEW, "before")
             self.write(cluster, NEW, "after")
-            roles = cluster.ask(NEW, "cluster upgrade")["items"]
-            self.assertEqual([role["format"] == role["latest"] for role in roles], [True] * 3, roles)
+            # A cache that was in Redis has a new Raft group, which starts at the latest format.
+            self.assertEqual(self.unfinished_roles(cluster), {"lock", "queue"} if self.on_redis else {"lock", "queue", "cache"})
+            self.finish(cluster)
+            self.assert_kept(cluster, NEW, "before")
             cluster.ask(NEW, "doctor cluster health --wait 60s")
             cluster.stop()
 
-            cluster.start(OLD, 1)
-            self.assertNotEqual(cluster.exit_code(1), 0, "the release must refuse the upgraded data")
+            self.assert_release_refuses_the_data(cluster, 1)
 
             cluster.restore_files()
             cluster.start(OLD)
@@ -113,7 +93,7 @@ class OnRaft(unittest.TestCase):
             for number in 2, 3:
                 cluster.stop(number)
                 cluster.start(NEW, number)
-            cluster.finish_upgrade(NEW)
+            cluster.wait_for_conversion(NEW)
             self.assertNotIn("keeps being refused", cluster.run(NEW, "doctor", "cluster", "health").stdout)
 
     def test_an_empty_new_node_says_that_old_nodes_cannot_give_it_data(self) -> None:
@@ -134,7 +114,7 @@ class OnRaft(unittest.TestCase):
                 step = ("", "leader", "is upgraded to the new format")[attempt % 3]
                 self.kill_after(cluster, step, lines=1 + attempt // 3 % 3)
                 cluster.start(NEW)
-                cluster.finish_upgrade(NEW)
+                cluster.wait_for_conversion(NEW)
                 self.assert_kept(cluster, NEW, "before")
                 self.write(cluster, NEW, f"after-{attempt}")
                 cluster.stop(how=signal.SIGKILL)
@@ -164,7 +144,7 @@ class OnRedis(OnRaft):
             cluster.ask(NEW, "queue push meanwhile job")
             self.assertNotIn(cluster.run(NEW, "cache", "get", "before", timeout=2).returncode, (0, EXIT_NOT_FOUND))
 
-            cluster.finish_upgrade(NEW)
+            cluster.wait_for_conversion(NEW)
             self.assert_kept(cluster, NEW, "before")
 
     def test_an_old_node_that_slept_through_the_upgrade_loses_nothing(self) -> None:
@@ -185,7 +165,7 @@ class OnRedis(OnRaft):
 
             cluster.stop(3, how=signal.SIGKILL)
             cluster.start(NEW, 3)
-            cluster.finish_upgrade(NEW)
+            cluster.wait_for_conversion(NEW)
             self.assert_kept(cluster, NEW, "before")
             if late_set.returncode == 0:
                 self.assertEqual(cluster.ask(NEW, "cache get after")["value"], "late")
