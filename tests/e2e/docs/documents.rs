@@ -126,7 +126,9 @@ async fn every_documented_command_block_runs_successfully() {
 #[tokio::test]
 async fn every_command_and_flag_mentioned_in_the_docs_exists() {
     let mut seen = 0;
-    for document in pages("docs").into_iter().chain(["README.md".to_owned()]) {
+    // A changelog also names the commands that were removed.
+    let current = pages("docs").into_iter().filter(|page| !page.starts_with("docs/changelog-"));
+    for document in current.chain(["README.md".to_owned()]) {
         let text = fs::read_to_string(root().join(&document)).unwrap();
         // Every second part is a code block, which is skipped.
         let prose = text.split("\n```").step_by(2).collect::<String>();
