@@ -25,7 +25,7 @@ class Client:
                 number = len(self.tokens)
                 token = self._cluster.ask(OLD, f"lock acquire client/{number} --ttl 1h --owner client")["token"]
                 self._cluster.ask(OLD, f"queue push client {number}")
-                count = self._cluster.ask(OLD, "cache incr client")["value"]
+                count = self._cluster.ask(OLD, "cache incr client")["number"]
                 assert int(count) == number + 1, f"increment {number + 1} returned {count}"
                 self.tokens.append(int(token))
         finally:
@@ -53,7 +53,7 @@ class OnRaft(UpgradeCase):
         rounds = len(client.tokens)
         self.assertEqual(client.tokens, sorted(set(client.tokens)))
         locks = cluster.ask(NEW, "lock list --prefix client/")["items"]
-        self.assertEqual(sorted(int(lock["holders"][0]["token"]) for lock in locks), client.tokens)
+        self.assertEqual(sorted(int(lock["token"]) for lock in locks), client.tokens)
         jobs = cluster.ask(NEW, f"queue pop client -n {rounds + 1}")["items"]
         self.assertEqual([int(job["payload"]) for job in jobs], list(range(rounds)))
         self.assertEqual(int(cluster.ask(NEW, "cache get client")["value"]), rounds)
