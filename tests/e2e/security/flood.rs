@@ -8,6 +8,7 @@ use dsync::preamble::Plane;
 use dsync_core::lock::{Command, Outcome, Request, RequestKey};
 use dsync_harness::load::holdings::name;
 use dsync_harness::process::node::{Node, http_get};
+use dsync_harness::process::ports::listeners;
 use dsync_harness::process::stats::Usage;
 use dsync_harness::process::{Cluster, Plan};
 use dsync_harness::wire::{
@@ -242,6 +243,11 @@ async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
     for task in flood {
         task.await.unwrap();
     }
+    // The flood is over only when the node has taken it from the kernel. Until then it holds few
+    // descriptors, and a new connection waits behind thousands.
+    let pid = cluster.nodes[0].pid().unwrap();
+    let is_over = async || listeners(pid).iter().all(|it| it.backlog == 0).then_some(());
+    cluster.wait_until("the node to accept the flood", is_over).await;
     wait_for_resources_to_be_freed(&cluster, &before).await;
     cluster.dsctl(&["lock", "acquire", "after", "-o", "json"]).await.ok();
 }

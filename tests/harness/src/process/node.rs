@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::ELECTION_PATIENCE;
-use super::ports::listening_ports;
+use super::ports::listeners;
 use super::{binaries, panics};
 use crate::timeouts::timed_out;
 
@@ -155,7 +155,7 @@ impl Node {
     fn wait_until_listening(&self, pid: u32) {
         let metrics = self.metrics.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let deadline = Instant::now() + ELECTION_PATIENCE;
-        while !has_exited(pid) && listening_ports(pid).iter().all(|port| Some(*port) == metrics) {
+        while !has_exited(pid) && listeners(pid).iter().all(|it| Some(it.port) == metrics) {
             if Instant::now() >= deadline {
                 timed_out(format_args!("{} does not listen:\n{}", self.name, self.tail(30)));
             }

@@ -65,34 +65,56 @@ fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
-/// Returns the TCP ports on which a process listens.
+/// A listening TCP socket.
+#[derive(Debug)]
+pub struct Listener {
+    /// Its port.
+    pub port: u16,
+    /// The number of connections that wait in the kernel to be accepted.
+    pub backlog: u32,
+}
+
+/// Returns the sockets on which a process listens.
 ///
 /// It asks the kernel, because a connection would show in the counters and the log of a node, and
 /// might reach another process.
-pub fn listening_ports(pid: u32) -> Vec<u16> {
+pub fn listeners(pid: u32) -> Vec<Listener> {
     const LISTEN: &str = "0A";
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let open: Vec<_> = descriptors.filter_map(|it| fs::read_link(it.path()).ok()).collect();
-    let mut ports = Vec::new();
+    let mut found = Vec::new();
     for table in ["tcp", "tcp6"] {
         let Ok(table) = File::open(format!("/proc/{pid}/net/{table}")) else { continue };
         for row in BufReader::new(table).lines().map_while(Result::ok).skip(1) {
-            let fields: Vec<&str> = row.split_whitespace().collect();
+            let fields: Vec<&str> = row.split_whitespace().flat_map(|it| it.split(':')).collect();
             // Listeners come first, and other tests may have ten thousand connections.
-            let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { break };
+            let [_, _, _, port, _, _, LISTEN, _, backlog, _, _, _, _, _, inode, ..] = fields[..]
+            else {
+                break;
+            };
             if open.contains(&format!("socket:[{inode}]").into()) {
-                ports.extend(
-                    local.split_once(':').and_then(|(_, port)| u16::from_str_radix(port, 16).ok()),
-                );
+                found.push(Listener {
+                    port: u16::from_str_radix(port, 16).expect("a hexadecimal port"),
+                    backlog: u32::from_str_radix(backlog, 16).expect("a hexadecimal length"),
+                });
             }
         }
     }
-    ports
+    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listener_is_found_with_its_backlog() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _waiting = [(); 2].map(|()| std::net::TcpStream::connect(address).unwrap());
+        let found = listeners(std::process::id()).into_iter().find(|it| it.port == address.port());
+        assert_eq!(found.unwrap().backlog, 2);
+    }
 
     #[test]
     fn two_claims_share_no_port() {
