@@ -26,15 +26,6 @@ async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
     println!("{:?}", load.finish_and_check(&cluster.client("judge"), &queue(), faults).await);
 }
 
-/// Mainly checks Q8: without faults, no job is delivered twice.
-#[tokio::test]
-async fn without_faults_every_job_is_delivered_once() {
-    let cluster = start().await;
-    let mix = Mix { producers: 4, consumers: 6, jobs: 4_000, rough: false, pause: Duration::ZERO };
-    let load = Load::start(|name| cluster.client(name), &queue(), 1, mix);
-    verify_load(&cluster, load, false).await;
-}
-
 #[tokio::test]
 async fn no_job_is_lost_when_leaders_die_or_freeze_under_load() {
     let mut cluster = start().await;
@@ -62,26 +53,6 @@ async fn no_job_is_lost_when_leaders_die_or_freeze_under_load() {
         round += 1;
     }
     println!("{round} faults");
-    verify_load(&cluster, load, true).await;
-}
-
-#[tokio::test]
-async fn no_job_is_lost_when_all_nodes_are_killed_at_once() {
-    let mut cluster = start().await;
-    let mix = Mix {
-        producers: 2,
-        consumers: 3,
-        jobs: 1_500,
-        rough: true,
-        pause: Duration::from_millis(5),
-    };
-    let load = Load::start(|name| cluster.client(name), &queue(), 3, mix);
-    for _ in 0..2 {
-        sleep(Duration::from_secs(1)).await;
-        cluster.kill_all();
-        cluster.spawn_all().await;
-        cluster.wait_for_leader().await;
-    }
     verify_load(&cluster, load, true).await;
 }
 
@@ -140,5 +111,35 @@ mod long {
         seen.sort_unstable();
         seen.dedup();
         assert_eq!((seen.len(), all), (JOBS, JOBS), "each job once");
+    }
+
+    /// Mainly checks Q8: without faults, no job is delivered twice.
+    #[tokio::test]
+    async fn without_faults_every_job_is_delivered_once() {
+        let cluster = start().await;
+        let mix =
+            Mix { producers: 4, consumers: 6, jobs: 4_000, rough: false, pause: Duration::ZERO };
+        let load = Load::start(|name| cluster.client(name), &queue(), 1, mix);
+        verify_load(&cluster, load, false).await;
+    }
+
+    #[tokio::test]
+    async fn no_job_is_lost_when_all_nodes_are_killed_at_once() {
+        let mut cluster = start().await;
+        let mix = Mix {
+            producers: 2,
+            consumers: 3,
+            jobs: 1_500,
+            rough: true,
+            pause: Duration::from_millis(5),
+        };
+        let load = Load::start(|name| cluster.client(name), &queue(), 3, mix);
+        for _ in 0..2 {
+            sleep(Duration::from_secs(1)).await;
+            cluster.kill_all();
+            cluster.spawn_all().await;
+            cluster.wait_for_leader().await;
+        }
+        verify_load(&cluster, load, true).await;
     }
 }

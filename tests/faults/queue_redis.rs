@@ -34,13 +34,6 @@ fn workload_mix(jobs: u64, rough: bool, pause_ms: u64) -> Mix {
     Mix { producers: 4, consumers: 6, jobs, rough, pause }
 }
 
-#[tokio::test]
-async fn without_faults_every_job_is_delivered_once() {
-    let (_redis, cluster) = start(3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 1, workload_mix(4_000, false, 0));
-    verify_load(&cluster, load, false).await;
-}
-
 /// Q1, Q10, Q11: nodes and Redis itself are killed and frozen in turn.
 #[tokio::test]
 async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
@@ -91,6 +84,14 @@ mod long {
             assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
         }
         wait_for_ring(&cluster, 3).await;
+        verify_load(&cluster, load, false).await;
+    }
+
+    #[tokio::test]
+    async fn without_faults_every_job_is_delivered_once() {
+        let (_redis, cluster) = start(3).await;
+        let load =
+            Load::start(|name| cluster.client(name), &queue(), 1, workload_mix(4_000, false, 0));
         verify_load(&cluster, load, false).await;
     }
 }

@@ -74,67 +74,71 @@ async fn assert_serves_restored_state(
     call(client, request(session, 2, release)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
-    let mut local = start().await;
-    let client = local.client();
-    let session = holdings::open(&client, "holders", TTL_MS).await;
-    holdings::acquire_many_locks(&client, session, "lock", 20).await;
-    let (_, watched, _) = events(&client, 0).await;
-    let behind = (local.leader().await + 1) % 3;
-    let last = local.status(behind).await.unwrap().last_log_index;
-    local.stop(behind).await;
-    append_many_entries(&client).await;
-    let leader = local.leader().await;
-    let view = wait_until("the log to be purged", async || {
-        local.status(leader).await.filter(|view| view.purged > last)
-    })
-    .await;
-    let held = lock_summaries(&client).await;
-    local.run(behind).await;
-    let views = local.wait_for_convergence().await;
-    assert!(views[behind].snapshot > last, "{:?}", views[behind]);
-    // The node's log starts after the snapshot, so it did not catch up entry by entry.
-    assert_purged_past(&views[behind], last);
-    assert!(views[behind].purged >= view.purged, "{:?}", views[behind]);
-    assert_eq!(lock_summaries(&client).await, held);
-    local.transfer_leadership_to(behind).await;
-    assert_serves_restored_state(&client, watched, &held).await;
+mod long {
+    use super::*;
 
-    // The node must serve equally well after a restart from its own disk.
-    local.stop(behind).await;
-    local.run(behind).await;
-    let held = lock_summaries(&client).await;
-    local.wait_for_convergence().await;
-    local.transfer_leadership_to(behind).await;
-    assert_serves_restored_state(&client, watched, &held).await;
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
+        let mut local = start().await;
+        let client = local.client();
+        let session = holdings::open(&client, "holders", TTL_MS).await;
+        holdings::acquire_many_locks(&client, session, "lock", 20).await;
+        let (_, watched, _) = events(&client, 0).await;
+        let behind = (local.leader().await + 1) % 3;
+        let last = local.status(behind).await.unwrap().last_log_index;
+        local.stop(behind).await;
+        append_many_entries(&client).await;
+        let leader = local.leader().await;
+        let view = wait_until("the log to be purged", async || {
+            local.status(leader).await.filter(|view| view.purged > last)
+        })
+        .await;
+        let held = lock_summaries(&client).await;
+        local.run(behind).await;
+        let views = local.wait_for_convergence().await;
+        assert!(views[behind].snapshot > last, "{:?}", views[behind]);
+        // The node's log starts after the snapshot, so it did not catch up entry by entry.
+        assert_purged_past(&views[behind], last);
+        assert!(views[behind].purged >= view.purged, "{:?}", views[behind]);
+        assert_eq!(lock_summaries(&client).await, held);
+        local.transfer_leadership_to(behind).await;
+        assert_serves_restored_state(&client, watched, &held).await;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
-    let mut local = start().await;
-    let client = local.client();
-    let (_, watched, _) = events(&client, 0).await;
-    append_many_entries(&client).await;
-    let leader = local.leader().await;
-    let wiped = (leader + 1) % 3;
-    let old = local.status(wiped).await.unwrap().id;
-    local.stop(wiped).await;
-    local.wipe(wiped);
-    wait_until("the log to be purged", async || {
-        local.status(leader).await.filter(|view| view.purged > 1)
-    })
-    .await;
-    let held = lock_summaries(&client).await;
-    local.run(wiped).await;
-    wait_until("the wiped node to vote again", async || {
-        let view = local.status(local.leader().await).await?;
-        let clean = view.voters.len() == 3 && view.learners.is_empty() && !view.joint;
-        (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
-    })
-    .await;
-    let views = local.wait_for_convergence().await;
-    assert_purged_past(&views[wiped], 1);
-    local.transfer_leadership_to(wiped).await;
-    assert_serves_restored_state(&client, watched, &held).await;
+        // The node must serve equally well after a restart from its own disk.
+        local.stop(behind).await;
+        local.run(behind).await;
+        let held = lock_summaries(&client).await;
+        local.wait_for_convergence().await;
+        local.transfer_leadership_to(behind).await;
+        assert_serves_restored_state(&client, watched, &held).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
+        let mut local = start().await;
+        let client = local.client();
+        let (_, watched, _) = events(&client, 0).await;
+        append_many_entries(&client).await;
+        let leader = local.leader().await;
+        let wiped = (leader + 1) % 3;
+        let old = local.status(wiped).await.unwrap().id;
+        local.stop(wiped).await;
+        local.wipe(wiped);
+        wait_until("the log to be purged", async || {
+            local.status(leader).await.filter(|view| view.purged > 1)
+        })
+        .await;
+        let held = lock_summaries(&client).await;
+        local.run(wiped).await;
+        wait_until("the wiped node to vote again", async || {
+            let view = local.status(local.leader().await).await?;
+            let clean = view.voters.len() == 3 && view.learners.is_empty() && !view.joint;
+            (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
+        })
+        .await;
+        let views = local.wait_for_convergence().await;
+        assert_purged_past(&views[wiped], 1);
+        local.transfer_leadership_to(wiped).await;
+        assert_serves_restored_state(&client, watched, &held).await;
+    }
 }

@@ -51,24 +51,6 @@ async fn revoking_a_token_ends_its_waits_and_they_get_no_lock_or_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pending_redis_command_gets_no_value_after_its_token_is_revoked() {
-    let nodes = Nodes::start_closed().await;
-    let token = nodes.create_token("gone --role writer").await;
-    let mut client = nodes.redis_client(&token).await;
-    client.expect(&[("SET k secret", "+OK")]).await;
-    let cache = nodes.node_with_role(Role::Cache);
-    cache.signal(Signal::STOP);
-    client.send(&frame(["GET", "k"])).await;
-    nodes.run_token_command("revoke gone --timeout 1s").await;
-    wait_until("the token to be refused", async || {
-        (nodes.ask(&token, "GET /v1/whoami").await.status == 401).then_some(())
-    })
-    .await;
-    cache.signal(Signal::CONT);
-    assert_eq!(client.reply().await, "");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoking_a_token_withdraws_its_waiting_lock_conversions() {
     let nodes = Nodes::start_closed().await;
     let token = nodes.create_token("gone --role writer").await;
@@ -92,4 +74,26 @@ async fn revoking_a_token_withdraws_its_waiting_lock_conversions() {
     wait_until("both to be withdrawn", async || (waiting().await == 0).then_some(())).await;
     let shown = nodes.ask_as_admin("GET /v1/lock/show/b").await;
     assert_eq!(shown["holders"].as_array().unwrap().len(), 2);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_pending_redis_command_gets_no_value_after_its_token_is_revoked() {
+        let nodes = Nodes::start_closed().await;
+        let token = nodes.create_token("gone --role writer").await;
+        let mut client = nodes.redis_client(&token).await;
+        client.expect(&[("SET k secret", "+OK")]).await;
+        let cache = nodes.node_with_role(Role::Cache);
+        cache.signal(Signal::STOP);
+        client.send(&frame(["GET", "k"])).await;
+        nodes.run_token_command("revoke gone --timeout 1s").await;
+        wait_until("the token to be refused", async || {
+            (nodes.ask(&token, "GET /v1/whoami").await.status == 401).then_some(())
+        })
+        .await;
+        cache.signal(Signal::CONT);
+        assert_eq!(client.reply().await, "");
+    }
 }

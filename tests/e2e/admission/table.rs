@@ -321,27 +321,32 @@ async fn a_node_without_a_secret_rejects_cross_site_browser_requests() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wound_wait_by_a_prefix_token_cancels_no_wait_outside_its_prefix() {
-    let nodes = Nodes::start_closed().await;
-    let web = nodes.create_token("web --role writer --prefix web/").await;
-    let acquire = async |token: &str, rest: &str| {
-        nodes.ask(token, &format!("POST /v1/lock/acquire/{rest}&ttl=1h")).await
-    };
-    acquire(&web, "web/first?id=old").await.expect(200);
-    nodes.ask_as_admin("POST /v1/lock/acquire/out/busy?ttl=1h").await;
-    let mut waits = Vec::new();
-    acquire(&web, "web/busy?id=other").await.expect(200);
-    for (token, held, wanted) in [
-        (token_with_right(Right::Writer), "web/h", "out/busy"),
-        (web.clone(), "web/own", "web/busy"),
-    ] {
-        acquire(&token, &format!("{held}?id=young&policy=wound-wait")).await.expect(200);
-        let ticket =
-            acquire(&token, &format!("{wanted}?id=young&wait=1h&poll=0s")).await.expect(202);
-        acquire(&web, &format!("{held}?id=old&policy=wound-wait&wait=100ms")).await;
-        let poll = format!("POST /v1/lock/ticket/{}?wait=0s", ticket["session"].as_str().unwrap());
-        waits.push(nodes.ask(&token, &poll).await.status);
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn wound_wait_by_a_prefix_token_cancels_no_wait_outside_its_prefix() {
+        let nodes = Nodes::start_closed().await;
+        let web = nodes.create_token("web --role writer --prefix web/").await;
+        let acquire = async |token: &str, rest: &str| {
+            nodes.ask(token, &format!("POST /v1/lock/acquire/{rest}&ttl=1h")).await
+        };
+        acquire(&web, "web/first?id=old").await.expect(200);
+        nodes.ask_as_admin("POST /v1/lock/acquire/out/busy?ttl=1h").await;
+        let mut waits = Vec::new();
+        acquire(&web, "web/busy?id=other").await.expect(200);
+        for (token, held, wanted) in [
+            (token_with_right(Right::Writer), "web/h", "out/busy"),
+            (web.clone(), "web/own", "web/busy"),
+        ] {
+            acquire(&token, &format!("{held}?id=young&policy=wound-wait")).await.expect(200);
+            let ticket =
+                acquire(&token, &format!("{wanted}?id=young&wait=1h&poll=0s")).await.expect(202);
+            acquire(&web, &format!("{held}?id=old&policy=wound-wait&wait=100ms")).await;
+            let poll =
+                format!("POST /v1/lock/ticket/{}?wait=0s", ticket["session"].as_str().unwrap());
+            waits.push(nodes.ask(&token, &poll).await.status);
+        }
+        assert_eq!(waits, [202, 409]);
     }
-    assert_eq!(waits, [202, 409]);
 }

@@ -160,18 +160,6 @@ async fn check_refuse_policy(nodes: &mut Nodes) {
 }
 
 #[tokio::test]
-async fn a_full_store_evicts_keys_according_to_its_policy() {
-    let mut nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
-    check_hot_keys_and_locks_are_kept(&nodes).await;
-    check_fence_survives_eviction(&nodes).await;
-    check_eviction_metrics(&nodes).await;
-    check_eviction_reaches_every_replica(&nodes).await;
-    check_django_sessions_are_not_pinned(&nodes).await;
-    locks_get_three_quarters_of_the_store(&nodes).await;
-    check_refuse_policy(&mut nodes).await;
-}
-
-#[tokio::test]
 async fn counters_and_locks_survive_ordinary_caching() {
     let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     let cache = nodes.client(0);
@@ -210,5 +198,21 @@ async fn counters_and_locks_survive_ordinary_caching() {
     flood(&cache).await;
     for keys in [locks, stored].concat().chunks(200) {
         assert_eq!(count_present(&cache, keys).await, keys.len());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_store_evicts_keys_according_to_its_policy() {
+        let mut nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+        check_hot_keys_and_locks_are_kept(&nodes).await;
+        check_fence_survives_eviction(&nodes).await;
+        check_eviction_metrics(&nodes).await;
+        check_eviction_reaches_every_replica(&nodes).await;
+        check_django_sessions_are_not_pinned(&nodes).await;
+        locks_get_three_quarters_of_the_store(&nodes).await;
+        check_refuse_policy(&mut nodes).await;
     }
 }

@@ -128,49 +128,6 @@ async fn assert_complete(cluster: &Cluster, keys: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_is_killed_at_each_step() {
-    let redis = durable_redis().await;
-    OldCache::of(&redis).fill(KEYS, "evict");
-    let mut proxy = PausingProxy::start(redis.port(), &STEPS).await;
-    let mut cluster = start(3, redis_lines(proxy.port())).await;
-    for step in 0..STEPS.len() {
-        proxy.wait_for_pause().await;
-        cluster.wait_for_convergence().await;
-        if step < CLOSED_STEPS {
-            assert_closed(&cluster).await;
-        }
-        let leader = cluster.wait_for_leader().await.at;
-        cluster.node(leader).kill();
-        cluster.node(leader).spawn();
-    }
-    assert_eq!(wait_for_end(&cluster, "imported").await["copied"], KEYS + 1);
-    assert_complete(&cluster, KEYS).await;
-    OldCache::of(&redis).assert_deleted();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis_is_killed_at_each_step() {
-    let mut redis = durable_redis().await;
-    OldCache::of(&redis).fill(KEYS, "evict");
-    let mut proxy = PausingProxy::start(redis.port(), &STEPS).await;
-    let cluster = start(3, redis_lines(proxy.port())).await;
-    for step in 0..STEPS.len() {
-        proxy.wait_for_pause().await;
-        if step < CLOSED_STEPS {
-            assert_closed(&cluster).await;
-        }
-        if step == CLOSED_STEPS - 1 {
-            let status = json(&cluster, &["cluster", "status"]).await;
-            assert_eq!(status["cache_import"]["copied"], KEYS + 1, "{status:#}");
-        }
-        redis.restart().await;
-    }
-    wait_for_end(&cluster, "imported").await;
-    assert_complete(&cluster, KEYS).await;
-    OldCache::of(&redis).assert_deleted();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_claim_restarts_the_import_and_lost_data_stops_it() {
     let mut redis = durable_redis().await;
     OldCache::of(&redis).fill(KEYS, "evict");
@@ -252,21 +209,6 @@ async fn nodes_without_peers_do_not_become_one_cache_each() {
     cluster.node(0).kill();
     cluster.node(1).spawn();
     wait_for_problem(&cluster, "has taken over the cache").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cache_stays_closed_until_the_leases_of_old_nodes_have_ended() {
-    let lease = Duration::from_secs(3);
-    let redis = durable_redis().await;
-    let mut old = OldCache::of(&redis);
-    old.fill(10, "evict");
-    old.set_view(&["node-cache-1"], lease.as_millis().try_into().unwrap());
-    old.begin_removal(5, "key/");
-    let begun = Instant::now();
-    let cluster = start(1, redis_lines(redis.port())).await;
-    wait_for_end(&cluster, "imported").await;
-    assert!(begun.elapsed() > lease);
-    assert_eq!(key_count(&cluster).await, 6, "the pending removal covers five keys");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -355,5 +297,63 @@ mod long {
         wait_for_end(&cluster, "imported").await;
         assert_complete(&cluster, keys).await;
         OldCache::of(&watched.servers[watched.master().unwrap()]).assert_deleted();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leader_is_killed_at_each_step() {
+        let redis = durable_redis().await;
+        OldCache::of(&redis).fill(KEYS, "evict");
+        let mut proxy = PausingProxy::start(redis.port(), &STEPS).await;
+        let mut cluster = start(3, redis_lines(proxy.port())).await;
+        for step in 0..STEPS.len() {
+            proxy.wait_for_pause().await;
+            cluster.wait_for_convergence().await;
+            if step < CLOSED_STEPS {
+                assert_closed(&cluster).await;
+            }
+            let leader = cluster.wait_for_leader().await.at;
+            cluster.node(leader).kill();
+            cluster.node(leader).spawn();
+        }
+        assert_eq!(wait_for_end(&cluster, "imported").await["copied"], KEYS + 1);
+        assert_complete(&cluster, KEYS).await;
+        OldCache::of(&redis).assert_deleted();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn redis_is_killed_at_each_step() {
+        let mut redis = durable_redis().await;
+        OldCache::of(&redis).fill(KEYS, "evict");
+        let mut proxy = PausingProxy::start(redis.port(), &STEPS).await;
+        let cluster = start(3, redis_lines(proxy.port())).await;
+        for step in 0..STEPS.len() {
+            proxy.wait_for_pause().await;
+            if step < CLOSED_STEPS {
+                assert_closed(&cluster).await;
+            }
+            if step == CLOSED_STEPS - 1 {
+                let status = json(&cluster, &["cluster", "status"]).await;
+                assert_eq!(status["cache_import"]["copied"], KEYS + 1, "{status:#}");
+            }
+            redis.restart().await;
+        }
+        wait_for_end(&cluster, "imported").await;
+        assert_complete(&cluster, KEYS).await;
+        OldCache::of(&redis).assert_deleted();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn cache_stays_closed_until_the_leases_of_old_nodes_have_ended() {
+        let lease = Duration::from_secs(3);
+        let redis = durable_redis().await;
+        let mut old = OldCache::of(&redis);
+        old.fill(10, "evict");
+        old.set_view(&["node-cache-1"], lease.as_millis().try_into().unwrap());
+        old.begin_removal(5, "key/");
+        let begun = Instant::now();
+        let cluster = start(1, redis_lines(redis.port())).await;
+        wait_for_end(&cluster, "imported").await;
+        assert!(begun.elapsed() > lease);
+        assert_eq!(key_count(&cluster).await, 6, "the pending removal covers five keys");
     }
 }

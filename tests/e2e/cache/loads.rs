@@ -150,14 +150,18 @@ async fn check_long_keys(nodes: &Nodes) {
     assert!(other.get_many(&long).await.unwrap().iter().all(|read| read.value.is_none()));
 }
 
-#[tokio::test]
-async fn loads_ttls_fences_and_long_keys_work() {
-    let nodes = Nodes::start(false, "").await;
-    check_concurrent_loads_run_one_loader(&nodes).await;
-    check_concurrent_change_supersedes_load(&nodes).await;
-    a_loader_that_fails_or_dies_is_replaced(&nodes).await;
-    check_stale_value_is_served_during_load(&nodes).await;
-    check_ttl_operations(&nodes).await;
-    check_fenced_writes(&nodes).await;
-    check_long_keys(&nodes).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn loads_ttls_fences_and_long_keys_work() {
+        let nodes = Nodes::start(false, "").await;
+        check_concurrent_loads_run_one_loader(&nodes).await;
+        check_concurrent_change_supersedes_load(&nodes).await;
+        a_loader_that_fails_or_dies_is_replaced(&nodes).await;
+        check_stale_value_is_served_during_load(&nodes).await;
+        check_ttl_operations(&nodes).await;
+        check_fenced_writes(&nodes).await;
+        check_long_keys(&nodes).await;
+    }
 }

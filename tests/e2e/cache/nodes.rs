@@ -146,31 +146,6 @@ async fn start_with_long_lease() -> (Nodes, [usize; 3]) {
 }
 
 #[tokio::test]
-async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease() {
-    let (mut nodes, [leader, writer, reader]) = start_with_long_lease().await;
-    nodes.at(writer).set("k", "one").await.unwrap();
-    for at in [leader, writer, reader] {
-        assert_eq!(nodes.at(at).get("k").await.unwrap().as_deref(), Some("one"));
-    }
-    nodes.cluster.nodes[reader].signal(Signal::STOP);
-    let begun = Instant::now();
-    nodes.at(writer).set("k", "two").await.unwrap();
-    let took = begun.elapsed();
-    println!("a writer was held up for {took:?} by a node that stands still");
-    nodes.cluster.nodes[reader].signal(Signal::CONT);
-    let read = nodes.at(reader).get("k").await.unwrap();
-    assert_eq!(read.as_deref(), Some("two"), "what it had is over");
-    assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
-    nodes.wait_until_serving(3).await;
-    assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("two"));
-    nodes.cluster.node(reader).kill();
-    nodes.at(writer).set("k", "three").await.unwrap();
-    nodes.cluster.spawn_all().await;
-    nodes.wait_until_serving(3).await;
-    assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("three"));
-}
-
-#[tokio::test]
 async fn without_a_majority_requests_fail_unless_stale_reads_are_allowed() {
     let (mut nodes, [leader, follower, survivor]) = start_with_long_lease().await;
     nodes.at(leader).set("k", "one").await.unwrap();
@@ -263,5 +238,34 @@ mod basic {
         println!("a write after the leader stopped: {took:?}");
         // The lease of a node that has left must not delay the write.
         assert_within(took, LEASE);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease() {
+        let (mut nodes, [leader, writer, reader]) = start_with_long_lease().await;
+        nodes.at(writer).set("k", "one").await.unwrap();
+        for at in [leader, writer, reader] {
+            assert_eq!(nodes.at(at).get("k").await.unwrap().as_deref(), Some("one"));
+        }
+        nodes.cluster.nodes[reader].signal(Signal::STOP);
+        let begun = Instant::now();
+        nodes.at(writer).set("k", "two").await.unwrap();
+        let took = begun.elapsed();
+        println!("a writer was held up for {took:?} by a node that stands still");
+        nodes.cluster.nodes[reader].signal(Signal::CONT);
+        let read = nodes.at(reader).get("k").await.unwrap();
+        assert_eq!(read.as_deref(), Some("two"), "what it had is over");
+        assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
+        nodes.wait_until_serving(3).await;
+        assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("two"));
+        nodes.cluster.node(reader).kill();
+        nodes.at(writer).set("k", "three").await.unwrap();
+        nodes.cluster.spawn_all().await;
+        nodes.wait_until_serving(3).await;
+        assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("three"));
     }
 }

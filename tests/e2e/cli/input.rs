@@ -40,31 +40,6 @@ async fn strangers_speaking_http_or_resp_get_a_reply_that_names_dsync() {
     assert!(redis.to_lowercase().contains("dsync"), "{redis:?}");
 }
 
-#[tokio::test]
-async fn a_node_survives_truncated_and_corrupted_requests() {
-    // A proxy between the client and the node corrupts about every third chunk.
-    let plan = Plan { size: 1, proxied: true, seed: 11, ..Plan::default() };
-    let cluster = Cluster::start_plan(plan).await;
-    let rule = dsync_harness::process::proxy::Rule {
-        corrupt: 0.3,
-        reset: 0.1,
-        ..dsync_harness::process::proxy::Rule::default()
-    };
-    cluster.faults.set_both("client", "node-lock-1", rule);
-    let through = cluster.nodes[0].advertise.clone();
-    let client = dsync_harness::process::cluster::client_of(vec![through], "altered");
-    for i in 0..100 {
-        let options = CallOptions { timeout: Duration::from_millis(300), ..CallOptions::default() };
-        // Most calls fail. Their errors are ignored, because this test only checks the node.
-        drop(client.lock(LockRequest::Get { lock: name(&format!("x-{i}")) }, options).await);
-    }
-    let corrupted = cluster.faults.fired().corrupted.load(std::sync::atomic::Ordering::Relaxed);
-    assert!(corrupted > 5, "only {corrupted} pieces were altered");
-    cluster.faults.heal();
-    cluster.nodes[0].assert_no_panic();
-    cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
-}
-
 /// Returns invalid commands that a hostile or broken client might send. None may have an effect.
 fn invalid_commands(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Command)> {
     let want = |lock: &str, mode| LockSpec { lock: name(lock), mode };
@@ -207,4 +182,34 @@ fn the_test_harness_detects_a_panic_in_the_log_of_dsd() {
     let said = String::from_utf8_lossy(&output.unwrap().stderr).into_owned();
     assert_eq!(panics(&said).len(), 1, "{said}");
     assert!(panics(&said)[0].contains("no such seat"), "{said}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_survives_truncated_and_corrupted_requests() {
+        // A proxy between the client and the node corrupts about every third chunk.
+        let plan = Plan { size: 1, proxied: true, seed: 11, ..Plan::default() };
+        let cluster = Cluster::start_plan(plan).await;
+        let rule = dsync_harness::process::proxy::Rule {
+            corrupt: 0.3,
+            reset: 0.1,
+            ..dsync_harness::process::proxy::Rule::default()
+        };
+        cluster.faults.set_both("client", "node-lock-1", rule);
+        let through = cluster.nodes[0].advertise.clone();
+        let client = dsync_harness::process::cluster::client_of(vec![through], "altered");
+        for i in 0..100 {
+            let options =
+                CallOptions { timeout: Duration::from_millis(300), ..CallOptions::default() };
+            // Most calls fail. Their errors are ignored, because this test only checks the node.
+            drop(client.lock(LockRequest::Get { lock: name(&format!("x-{i}")) }, options).await);
+        }
+        let corrupted = cluster.faults.fired().corrupted.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(corrupted > 5, "only {corrupted} pieces were altered");
+        cluster.faults.heal();
+        cluster.nodes[0].assert_no_panic();
+        cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
+    }
 }

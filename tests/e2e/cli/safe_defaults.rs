@@ -78,21 +78,6 @@ async fn a_dry_run_shows_a_backup_without_a_cluster() {
 }
 
 #[tokio::test]
-async fn rotation_keeps_the_last_backup_of_a_lost_cluster() {
-    let lost = machines::start(1, "").await;
-    let script = format!(
-        r"mkdir saved
-        for year in 2001 2002; do dsctl -e {} backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
-        for year in 2003 2004; do dsctl backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
-        {}/docker/systemd/rotate-backups saved 2 >&2
-        ls saved | cut -c 7-10 | head -n -1",
-        lost.endpoints(),
-        root().display()
-    );
-    assert_eq!(run_script(&Shell::start(), &script).await, "2002\n2004\n");
-}
-
-#[tokio::test]
 async fn each_step_of_a_secret_rotation_can_be_repeated() {
     let script = r"change() { dsctl init --no-context --previous previous --reader-token reader --change $@; }
         fails 78 change next; test ! -e cluster.secret
@@ -111,22 +96,6 @@ async fn each_step_of_a_secret_rotation_can_be_repeated() {
         change next; change forget --yes; cmp cluster.secret new
         cp ../../old previous; fails 64 change swap; fails 64 change forget";
     run_script(&Shell::start(), script).await;
-}
-
-#[tokio::test]
-async fn a_secret_rotation_does_not_run_ahead_of_the_nodes() {
-    let shell = Shell::start();
-    let setting = enable_cluster_secret();
-    let cluster = machines::start(1, &setting).await;
-    let script = format!(
-        r"{setting}export DSCTL_ENDPOINTS={}
-        change() {{ dsctl init --no-context --previous previous --change $@; }}
-        echo $CLUSTER_SECRET >cluster.secret; cp cluster.secret old
-        change next; fails 73 change swap; cmp cluster.secret old
-        change swap -e 127.0.0.1:1; fails 73 change forget; cmp previous old",
-        cluster.endpoints()
-    );
-    run_script(&shell, &script).await;
 }
 
 #[tokio::test]
@@ -189,8 +158,51 @@ async fn removing_a_member_at_a_terminal_needs_a_confirmation() {
 }
 
 #[tokio::test]
-async fn a_command_behind_setsid_is_awaited() {
-    let script = r#"echo 'sleep 0.2; exit 3' > job; echo 'sleep 0.1 & exec setsid "$@"' > wrapper
+async fn a_command_behind_setsid_gets_signals_and_ends_with_its_lease() {
+    let script = r#"echo 'trap "exit 5" USR1; echo $$ > pid; while :; do sleep 0.05; done' > job
+        start() { rm -f pid; dsctl lock run l "$@" -- env setsid sh job & until [ -s pid ]; do sleep 0.05; done; }
+        start; sleep 0.2; kill -USR1 $!; fails 5 wait $!
+        start --max-hold 3s; fails 80 wait $!; fails 1 kill -0 $(cat pid)"#;
+    run_script(&Shell::start(), script).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn rotation_keeps_the_last_backup_of_a_lost_cluster() {
+        let lost = machines::start(1, "").await;
+        let script = format!(
+            r"mkdir saved
+        for year in 2001 2002; do dsctl -e {} backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
+        for year in 2003 2004; do dsctl backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
+        {}/docker/systemd/rotate-backups saved 2 >&2
+        ls saved | cut -c 7-10 | head -n -1",
+            lost.endpoints(),
+            root().display()
+        );
+        assert_eq!(run_script(&Shell::start(), &script).await, "2002\n2004\n");
+    }
+
+    #[tokio::test]
+    async fn a_secret_rotation_does_not_run_ahead_of_the_nodes() {
+        let shell = Shell::start();
+        let setting = enable_cluster_secret();
+        let cluster = machines::start(1, &setting).await;
+        let script = format!(
+            r"{setting}export DSCTL_ENDPOINTS={}
+        change() {{ dsctl init --no-context --previous previous --change $@; }}
+        echo $CLUSTER_SECRET >cluster.secret; cp cluster.secret old
+        change next; fails 73 change swap; cmp cluster.secret old
+        change swap -e 127.0.0.1:1; fails 73 change forget; cmp previous old",
+            cluster.endpoints()
+        );
+        run_script(&shell, &script).await;
+    }
+
+    #[tokio::test]
+    async fn a_command_behind_setsid_is_awaited() {
+        let script = r#"echo 'sleep 0.2; exit 3' > job; echo 'sleep 0.1 & exec setsid "$@"' > wrapper
         for wrapper in setsid 'env setsid' 'nice setsid' 'sh wrapper'; do
           fails 3 dsctl lock run l -- $wrapper sh job
           fails 4 dsctl lock run l -- $wrapper sh -c 'exit 4'
@@ -204,14 +216,6 @@ async fn a_command_behind_setsid_is_awaited() {
         dsctl lock run l -- bash -c 'setsid --fork sh job'
         dsctl queue push q x --max-attempts 1
         fails 82 dsctl queue work q --drain -- env setsid sh job"#;
-    run_script(&Shell::start(), script).await;
-}
-
-#[tokio::test]
-async fn a_command_behind_setsid_gets_signals_and_ends_with_its_lease() {
-    let script = r#"echo 'trap "exit 5" USR1; echo $$ > pid; while :; do sleep 0.05; done' > job
-        start() { rm -f pid; dsctl lock run l "$@" -- env setsid sh job & until [ -s pid ]; do sleep 0.05; done; }
-        start; sleep 0.2; kill -USR1 $!; fails 5 wait $!
-        start --max-hold 3s; fails 80 wait $!; fails 1 kill -0 $(cat pid)"#;
-    run_script(&Shell::start(), script).await;
+        run_script(&Shell::start(), script).await;
+    }
 }

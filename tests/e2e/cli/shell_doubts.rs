@@ -48,58 +48,6 @@ fn to_kebab_case(name: &str) -> String {
     name.chars().map(letter).collect::<String>().trim_start_matches('-').to_owned()
 }
 
-/// The first example in the help of each verb is run with two letters of its name swapped.
-#[tokio::test]
-async fn every_verb_handles_a_mistyped_name_according_to_its_policy() {
-    let shell = Shell::start();
-    let mut wrong = Vec::new();
-    for (noun, verbs) in [
-        ("lock", dsync_ops::lock_verbs!(verbs)),
-        ("queue", dsync_ops::queue_verbs!(verbs)),
-        ("queue cron", dsync_ops::cron_verbs!(verbs)),
-        ("queue dlq", dsync_ops::dlq_verbs!(verbs)),
-        ("queue job", dsync_ops::job_verbs!(verbs)),
-    ] {
-        for (verb, unknown) in verbs {
-            let command = format!("dsctl {noun} {verb}");
-            let help = shell.run(&format!("{command} --help")).await.stdout;
-            let example = help.lines().nth(1).unwrap().trim().strip_prefix(&command).unwrap();
-            let name = example.split_whitespace().next().unwrap();
-            let mut typed: Vec<char> = name.chars().collect();
-            typed.swap(1, 2);
-            let typed: String = typed.into_iter().collect();
-            // Remove the flags that would make the command block.
-            let flags = example
-                .replacen(name, &typed, if verb == "import" { 1 } else { 2 })
-                .replace("--wait 10s", "")
-                .replace("--watch", "");
-            let drain = if verb == "work" { "--drain" } else { "" };
-            let (make, remove) = match noun {
-                "lock" => {
-                    (format!("lock acquire {name} --ttl 5m"), format!("lock release {typed}"))
-                }
-                _ => (
-                    format!("queue push {name} x"),
-                    format!("queue delete {typed} --confirm {typed}"),
-                ),
-            };
-            let text = format!(
-                "ln -sf /bin/true deploy.sh; echo '{{\"payload\":1}}' > mails.jsonl; dsctl {make} >/dev/null 2>&1
-                {command} {drain} {flags}; code=$?; dsctl {remove} >/dev/null 2>&1; exit $code"
-            );
-            let run = shell.run(&text).await;
-            let asks = run
-                .stderr
-                .lines()
-                .any(|line| line.contains("did you mean") && line.ends_with(&format!(" {name}?")));
-            if (run.code != 0, asks) != (unknown == Unknown::Fails, unknown != Unknown::Free) {
-                wrong.push(format!("{command}{flags} is {unknown:?}: {} {}", run.code, run.stderr));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
 #[tokio::test]
 async fn suspicious_input_is_reported_on_stderr_and_ordinary_input_is_not() {
     let shell = Shell::start();
@@ -206,5 +154,63 @@ async fn dlq_list_reports_when_max_truncates_the_list() {
         assert_eq!(table.stdout.contains("There are more"), max == 1, "{table}");
         let plain = shell.run(&format!("dsctl queue dlq list q --max {max} -o plain 2>&1")).await;
         assert_eq!(plain.stdout.lines().count(), max, "{plain}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// The first example in the help of each verb is run with two letters of its name swapped.
+    #[tokio::test]
+    async fn every_verb_handles_a_mistyped_name_according_to_its_policy() {
+        let shell = Shell::start();
+        let mut wrong = Vec::new();
+        for (noun, verbs) in [
+            ("lock", dsync_ops::lock_verbs!(verbs)),
+            ("queue", dsync_ops::queue_verbs!(verbs)),
+            ("queue cron", dsync_ops::cron_verbs!(verbs)),
+            ("queue dlq", dsync_ops::dlq_verbs!(verbs)),
+            ("queue job", dsync_ops::job_verbs!(verbs)),
+        ] {
+            for (verb, unknown) in verbs {
+                let command = format!("dsctl {noun} {verb}");
+                let help = shell.run(&format!("{command} --help")).await.stdout;
+                let example = help.lines().nth(1).unwrap().trim().strip_prefix(&command).unwrap();
+                let name = example.split_whitespace().next().unwrap();
+                let mut typed: Vec<char> = name.chars().collect();
+                typed.swap(1, 2);
+                let typed: String = typed.into_iter().collect();
+                // Remove the flags that would make the command block.
+                let flags = example
+                    .replacen(name, &typed, if verb == "import" { 1 } else { 2 })
+                    .replace("--wait 10s", "")
+                    .replace("--watch", "");
+                let drain = if verb == "work" { "--drain" } else { "" };
+                let (make, remove) = match noun {
+                    "lock" => {
+                        (format!("lock acquire {name} --ttl 5m"), format!("lock release {typed}"))
+                    }
+                    _ => (
+                        format!("queue push {name} x"),
+                        format!("queue delete {typed} --confirm {typed}"),
+                    ),
+                };
+                let text = format!(
+                "ln -sf /bin/true deploy.sh; echo '{{\"payload\":1}}' > mails.jsonl; dsctl {make} >/dev/null 2>&1
+                {command} {drain} {flags}; code=$?; dsctl {remove} >/dev/null 2>&1; exit $code"
+            );
+                let run = shell.run(&text).await;
+                let asks = run.stderr.lines().any(|line| {
+                    line.contains("did you mean") && line.ends_with(&format!(" {name}?"))
+                });
+                if (run.code != 0, asks) != (unknown == Unknown::Fails, unknown != Unknown::Free) {
+                    wrong.push(format!(
+                        "{command}{flags} is {unknown:?}: {} {}",
+                        run.code, run.stderr
+                    ));
+                }
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
 }

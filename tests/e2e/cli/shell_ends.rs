@@ -19,28 +19,6 @@ fn start_and_stop_script(command: &str, stop: &str) -> String {
 }
 
 #[tokio::test]
-async fn workers_exit_before_the_lock_is_released_whichever_signal_ends_the_command() {
-    let shell = Shell::start();
-    fs::write(shell.folder().join("worker"), WORKER).unwrap();
-    for (job, stop) in [
-        ("sh worker & wait", "kill -INT $run"),
-        ("sh worker & wait", "kill -HUP $run"),
-        ("timeout 60 sh worker; true", "kill -TERM $run"),
-        ("setsid sh worker & wait", "kill -QUIT $run"),
-        ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
-        ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
-        ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
-        ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
-        ("trap \"exit 152\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
-        ("echo $$ > pid; sh worker & wait", "kill -RTMIN+3 $(cat pid)"),
-    ] {
-        let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
-        let run = shell.run(&start_and_stop_script(&command, stop)).await;
-        assert_eq!(run.stdout, "worker\nnext\n", "{job}; {stop}: {run}");
-    }
-}
-
-#[tokio::test]
 async fn a_command_that_exits_normally_after_sighup_leaves_its_daemon_running() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
@@ -164,18 +142,6 @@ async fn queue_work_stops_its_command_on_a_signal_even_if_stderr_is_blocked() {
 }
 
 #[tokio::test]
-async fn losing_the_job_lease_cuts_the_shutdown_grace_period_short() {
-    let job = "trap \"touch asked\" TERM; touch began; while :; do sleep 0.1; done";
-    let text = format!(
-        "dsctl queue push q x --id j >/dev/null
-        dsctl queue work q --lease 10s --grace 1h --stop-timeout 0 -- sh -c '{job}' >/dev/null 2>&1 &
-        until [ -e began ]; do sleep 0.05; done; kill $!; until [ -e asked ]; do sleep 0.05; done
-        dsctl queue job force-release q j --reason stuck; wait $!"
-    );
-    Shell::start().run(&text).await.expect(0);
-}
-
-#[tokio::test]
 async fn sigttin_and_sigttou_do_not_suspend_dsctl_while_its_command_runs() {
     let text = "set -m; dsctl lock run l -- sh -c 'kill -TTIN $PPID; kill -TTOU $PPID' & wait $!";
     Shell::start().run(text).await.expect(0);
@@ -200,4 +166,42 @@ async fn sigalrm_terminates_dsctl_and_a_command_that_ignores_the_signal() {
         dsctl lock acquire k --keepalive > held & until [ -s held ]; do sleep 0.05; done
         kill -ALRM $!; wait $!; echo $?";
     assert_eq!(shell.run(text).await.stdout, "142\n142\n142\n");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn workers_exit_before_the_lock_is_released_whichever_signal_ends_the_command() {
+        let shell = Shell::start();
+        fs::write(shell.folder().join("worker"), WORKER).unwrap();
+        for (job, stop) in [
+            ("sh worker & wait", "kill -INT $run"),
+            ("sh worker & wait", "kill -HUP $run"),
+            ("timeout 60 sh worker; true", "kill -TERM $run"),
+            ("setsid sh worker & wait", "kill -QUIT $run"),
+            ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
+            ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+            ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+            ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+            ("trap \"exit 152\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+            ("echo $$ > pid; sh worker & wait", "kill -RTMIN+3 $(cat pid)"),
+        ] {
+            let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
+            let run = shell.run(&start_and_stop_script(&command, stop)).await;
+            assert_eq!(run.stdout, "worker\nnext\n", "{job}; {stop}: {run}");
+        }
+    }
+
+    #[tokio::test]
+    async fn losing_the_job_lease_cuts_the_shutdown_grace_period_short() {
+        let job = "trap \"touch asked\" TERM; touch began; while :; do sleep 0.1; done";
+        let text = format!(
+        "dsctl queue push q x --id j >/dev/null
+        dsctl queue work q --lease 10s --grace 1h --stop-timeout 0 -- sh -c '{job}' >/dev/null 2>&1 &
+        until [ -e began ]; do sleep 0.05; done; kill $!; until [ -e asked ]; do sleep 0.05; done
+        dsctl queue job force-release q j --reason stuck; wait $!"
+    );
+        Shell::start().run(&text).await.expect(0);
+    }
 }

@@ -57,20 +57,6 @@ async fn a_daemon_is_stopped_only_on_request_or_after_a_signal() {
 }
 
 #[tokio::test]
-async fn a_signal_to_the_guardian_reaches_dsctl_once() {
-    let shell = Shell::start();
-    let start =
-        "-- sh -c 'echo $PPID > guardian; sleep 3' & until [ -s guardian ]; do sleep 0.05; done";
-    let alone = format!("dsctl lock run l {start}; kill $(cat guardian); wait $!; echo $?");
-    assert_eq!(shell.run(&alone).await.stdout, "143\n");
-    let both = format!(
-        "rm guardian; dsctl queue push q x; dsctl queue work q {start}; (kill $! $(cat guardian)); wait"
-    );
-    let run = shell.run(&both).await;
-    assert!(run.stderr.contains("1 job: 1 done"), "{run}");
-}
-
-#[tokio::test]
 async fn a_guardian_starts_one_job_after_the_other() {
     let shell = Shell::start();
     // The long header of the last job does not fit into the buffer of the earlier guardian.
@@ -125,5 +111,22 @@ async fn a_reused_guardian_kills_its_job_but_not_the_daemon_of_an_earlier_one() 
             flock -w 20 busy true && kill $(cat pid)"
         );
         shell.run(&script).await.expect(0);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_signal_to_the_guardian_reaches_dsctl_once() {
+        let shell = Shell::start();
+        let start = "-- sh -c 'echo $PPID > guardian; sleep 3' & until [ -s guardian ]; do sleep 0.05; done";
+        let alone = format!("dsctl lock run l {start}; kill $(cat guardian); wait $!; echo $?");
+        assert_eq!(shell.run(&alone).await.stdout, "143\n");
+        let both = format!(
+            "rm guardian; dsctl queue push q x; dsctl queue work q {start}; (kill $! $(cat guardian)); wait"
+        );
+        let run = shell.run(&both).await;
+        assert!(run.stderr.contains("1 job: 1 done"), "{run}");
     }
 }

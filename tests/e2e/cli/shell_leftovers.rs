@@ -46,18 +46,6 @@ async fn the_lease_is_kept_until_background_processes_have_exited() {
 }
 
 #[tokio::test]
-async fn a_daemon_is_neither_awaited_nor_stopped_with_the_other_processes() {
-    let shell = Shell::start();
-    for verb in VERBS {
-        let end = "wait $!; cat log; leased; kill $(cat daemon) && echo runs";
-        let job = format!("{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done");
-        let script = format!("await said waiting; leased; touch go; {end}");
-        run_job(&shell, verb, &job, &script, "1\nfinished\n0\nruns\n").await;
-        run_job(&shell, verb, &format!("{job}; exit 1"), end, "stopped\n0\nruns\n").await;
-    }
-}
-
-#[tokio::test]
 async fn a_leader_that_exits_stops_its_sidecar_but_not_its_daemon() {
     let job = format!("{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done");
     let script =
@@ -65,73 +53,11 @@ async fn a_leader_that_exits_stops_its_sidecar_but_not_its_daemon() {
     run_job(&Shell::start(), "lock run l --again", &job, script, "0\nstopped\nruns\n").await;
 }
 
-/// The daemon is like an ssh master with `ControlPersist`, and `cat` like its proxy.
-#[tokio::test]
-async fn a_process_that_only_serves_a_daemon_is_not_awaited() {
-    let shell = Shell::start();
-    let job = r#"python3 -c 'import os, subprocess, time
-proxy = subprocess.Popen("cat; true", shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-open("daemon", "w").write(str(os.getpid()))
-os.setsid()
-time.sleep(900)' >/dev/null 2>&1 &"#;
-    let script =
-        "timeout 30 tail --pid=$! -f /dev/null; echo $?; kill $(cat daemon) && wait && echo runs";
-    for verb in VERBS {
-        run_job(&shell, verb, job, script, "0\nruns\n").await;
-    }
-    // This step has merely inherited the same pipes as the daemon.
-    let job =
-        "echo | { setsid sleep 90 <&0 & echo $! > daemon; sh step <&0 & } > >(exec setsid cat)";
-    let script = "await said waiting; leased; touch go; wait $!; kill $(cat daemon); grep -ce --stop-leftovers said";
-    run_job(&shell, "lock run l", job, script, "1\n1\n").await;
-}
-
-#[tokio::test]
-async fn a_job_that_is_stopped_after_its_command_succeeded_names_the_remaining_process() {
-    let shell = Shell::start();
-    let cause = "grep -c 'had succeeded, but left sleep (pid [0-9]*) running'";
-    let script = format!("await said waiting; kill $!; wait $!; {cause} said");
-    run_job(&shell, "queue work q --stop-timeout 0", "sleep 90 &", &script, "1\n").await;
-    let text = format!(
-        "dsctl queue push slow x --id j --time-limit 3s --max-attempts 1 >/dev/null
-        dsctl queue work slow --max-jobs 1 -- sh -c 'sleep 90 &' >/dev/null
-        dsctl queue dlq list slow -o json | {cause}"
-    );
-    let run = shell.run(&text).await;
-    assert!(run.code == 0, "{run}");
-}
-
-/// A process can exit as soon as it gets TERM, and its name is then gone.
-#[tokio::test]
-async fn stopped_processes_are_reported_by_name() {
-    let text = "for _ in $(seq 20); do
-            dsctl lock run l --stop-leftovers -- sh -c 'sleep 90 & sleep 90 & sleep 90 &' 2>&1
-        done | grep -oE '[a-z] [(]pid ' | wc -l";
-    let run = Shell::start().run(text).await;
-    assert_eq!(run.stdout, "60\n", "{run}");
-}
-
 #[tokio::test]
 async fn a_zombie_that_a_daemon_never_reaps_is_not_awaited() {
     let job = "sh -c 'echo $$ > daemon; sleep 0.2 & exec setsid sleep 900' >/dev/null 2>&1 &";
     let script = "wait $!; echo $?; kill $(cat daemon)";
     run_job(&Shell::start(), "lock run l", job, script, "0\n").await;
-}
-
-#[tokio::test]
-async fn a_signal_stops_the_awaited_processes_and_is_not_a_success() {
-    let shell = Shell::start();
-    for (verb, signal, code) in [
-        ("lock run l", "INT", 130),
-        ("lock run l", "TERM", 143),
-        ("queue work q --stop-timeout 0", "TERM", 0),
-    ] {
-        let script = format!(
-            "await said waiting; kill -{signal} $!; wait $!; echo $?; cat log
-            dsctl queue stats q -o json | jq .ready"
-        );
-        run_job(&shell, verb, "sh step &", &script, &format!("{code}\nstopped\n1\n")).await;
-    }
 }
 
 /// By default, systemd sends TERM to every process of a service.
@@ -150,22 +76,6 @@ async fn the_output_of_a_background_process_is_part_of_the_result() {
         dsctl queue job wait q j";
     let run = Shell::start().run(text).await;
     assert!(run.expect(0).stdout.contains("TEXT"), "{run}");
-}
-
-/// The step becomes root, as with sudo, so the user who runs `dsctl` may not signal it.
-#[tokio::test]
-async fn the_lock_is_kept_for_a_process_of_another_user_that_cannot_be_stopped() {
-    let shell = Shell::start();
-    assert!(fs::write(shell.folder().join("step"), STEP).is_ok());
-    let text = format!(
-        "{FUNCTIONS}chmod 755 .; cp $(which dsctl setpriv) .; chmod 4755 setpriv
-        setpriv --reuid=12345 --regid=12345 --clear-groups env HOME=/nonexistent \
-            ./dsctl lock run l --grace 0 -- \
-            sh -c './setpriv --reuid=0 sh step & until [ -s pid ]; do sleep 0.05; done; exit 3' 2>said &
-        await said 'waiting for.*(pid '; leased; touch go; wait $!; echo $?; cat said >&2"
-    );
-    let run = shell.run(&text).await;
-    assert_eq!(run.stdout, "1\n3\n", "{run}");
 }
 
 #[tokio::test]
@@ -225,5 +135,94 @@ mod long {
             );
             run_job(&shell, verb, job, &script, expected).await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_daemon_is_neither_awaited_nor_stopped_with_the_other_processes() {
+        let shell = Shell::start();
+        for verb in VERBS {
+            let end = "wait $!; cat log; leased; kill $(cat daemon) && echo runs";
+            let job = format!("{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done");
+            let script = format!("await said waiting; leased; touch go; {end}");
+            run_job(&shell, verb, &job, &script, "1\nfinished\n0\nruns\n").await;
+            run_job(&shell, verb, &format!("{job}; exit 1"), end, "stopped\n0\nruns\n").await;
+        }
+    }
+
+    /// The daemon is like an ssh master with `ControlPersist`, and `cat` like its proxy.
+    #[tokio::test]
+    async fn a_process_that_only_serves_a_daemon_is_not_awaited() {
+        let shell = Shell::start();
+        let job = r#"python3 -c 'import os, subprocess, time
+proxy = subprocess.Popen("cat; true", shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+open("daemon", "w").write(str(os.getpid()))
+os.setsid()
+time.sleep(900)' >/dev/null 2>&1 &"#;
+        let script = "timeout 30 tail --pid=$! -f /dev/null; echo $?; kill $(cat daemon) && wait && echo runs";
+        for verb in VERBS {
+            run_job(&shell, verb, job, script, "0\nruns\n").await;
+        }
+        // This step has merely inherited the same pipes as the daemon.
+        let job =
+            "echo | { setsid sleep 90 <&0 & echo $! > daemon; sh step <&0 & } > >(exec setsid cat)";
+        let script = "await said waiting; leased; touch go; wait $!; kill $(cat daemon); grep -ce --stop-leftovers said";
+        run_job(&shell, "lock run l", job, script, "1\n1\n").await;
+    }
+
+    #[tokio::test]
+    async fn a_job_that_is_stopped_after_its_command_succeeded_names_the_remaining_process() {
+        let shell = Shell::start();
+        let cause = "grep -c 'had succeeded, but left sleep (pid [0-9]*) running'";
+        let script = format!("await said waiting; kill $!; wait $!; {cause} said");
+        run_job(&shell, "queue work q --stop-timeout 0", "sleep 90 &", &script, "1\n").await;
+        let text = format!(
+            "dsctl queue push slow x --id j --time-limit 3s --max-attempts 1 >/dev/null
+        dsctl queue work slow --max-jobs 1 -- sh -c 'sleep 90 &' >/dev/null
+        dsctl queue dlq list slow -o json | {cause}"
+        );
+        let run = shell.run(&text).await;
+        assert!(run.code == 0, "{run}");
+    }
+
+    /// A process can exit as soon as it gets TERM, and its name is then gone.
+    #[tokio::test]
+    async fn stopped_processes_are_reported_by_name() {
+        let text = "for _ in $(seq 20); do
+            dsctl lock run l --stop-leftovers -- sh -c 'sleep 90 & sleep 90 & sleep 90 &' 2>&1
+        done | grep -oE '[a-z] [(]pid ' | wc -l";
+        let run = Shell::start().run(text).await;
+        assert_eq!(run.stdout, "60\n", "{run}");
+    }
+
+    #[tokio::test]
+    async fn a_signal_stops_the_awaited_processes_and_is_not_a_success() {
+        let shell = Shell::start();
+        for (verb, signal, code) in [
+            ("lock run l", "INT", 130),
+            ("lock run l", "TERM", 143),
+            ("queue work q --stop-timeout 0", "TERM", 0),
+        ] {
+            let script = format!(
+                "await said waiting; kill -{signal} $!; wait $!; echo $?; cat log
+            dsctl queue stats q -o json | jq .ready"
+            );
+            run_job(&shell, verb, "sh step &", &script, &format!("{code}\nstopped\n1\n")).await;
+        }
+    }
+
+    /// The step becomes root, as with sudo, so the user who runs `dsctl` may not signal it.
+    #[tokio::test]
+    async fn the_lock_is_kept_for_a_process_of_another_user_that_cannot_be_stopped() {
+        let shell = Shell::start();
+        assert!(fs::write(shell.folder().join("step"), STEP).is_ok());
+        let text = format!(
+        "{FUNCTIONS}chmod 755 .; cp $(which dsctl setpriv) .; chmod 4755 setpriv
+        setpriv --reuid=12345 --regid=12345 --clear-groups env HOME=/nonexistent \
+            ./dsctl lock run l --grace 0 -- \
+            sh -c './setpriv --reuid=0 sh step & until [ -s pid ]; do sleep 0.05; done; exit 3' 2>said &
+        await said 'waiting for.*(pid '; leased; touch go; wait $!; echo $?; cat said >&2"
+    );
+        let run = shell.run(&text).await;
+        assert_eq!(run.stdout, "1\n3\n", "{run}");
     }
 }

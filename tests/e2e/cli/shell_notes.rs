@@ -86,26 +86,6 @@ async fn likely_mistakes_are_explained() {
 }
 
 #[tokio::test]
-async fn doctor_warns_of_a_running_node_that_has_crashed_repeatedly() {
-    let mut cluster = machines::start(1, "").await;
-    for _ in 0..3 {
-        cluster.node(0).signal(rustix::process::Signal::KILL);
-        cluster.node(0).exit_code(std::time::Duration::from_secs(30)).await;
-        cluster.spawn_all().await;
-        cluster.wait_for_leader().await;
-    }
-    let doctor = ["doctor", "cluster", "health", "-o", "json"];
-    let warning = format!("{}: it has restarted 3 times", cluster.nodes[0].name);
-    let run = cluster.dsctl(&doctor).await;
-    assert!(run.stdout.contains(&warning), "{run}");
-    cluster.stop_all().await;
-    // Skipping checks never makes an unreachable cluster healthy.
-    cluster.dsctl(&["doctor", "cluster", "health", "--skip", "DS-NET"]).await.expect(1);
-    cluster.spawn_all().await;
-    assert!(!cluster.dsctl(&doctor).await.stdout.contains("has restarted"));
-}
-
-#[tokio::test]
 async fn doctor_ignores_clients_that_disconnect_during_the_tls_handshake() {
     let cluster = machines::start(1, &enable_cluster_secret()).await;
     for _ in 0..25 {
@@ -130,5 +110,25 @@ mod long {
         assert_prints(&shell, skips, "3 requests failed to acquire it").await;
         let late = "for _ in $(seq 60); do dsctl lock release nightly --token 999999 2>/dev/null; done; dsctl doctor cluster -o json";
         assert_prints(&shell, late, "lock release for nightly from").await;
+    }
+
+    #[tokio::test]
+    async fn doctor_warns_of_a_running_node_that_has_crashed_repeatedly() {
+        let mut cluster = machines::start(1, "").await;
+        for _ in 0..3 {
+            cluster.node(0).signal(rustix::process::Signal::KILL);
+            cluster.node(0).exit_code(std::time::Duration::from_secs(30)).await;
+            cluster.spawn_all().await;
+            cluster.wait_for_leader().await;
+        }
+        let doctor = ["doctor", "cluster", "health", "-o", "json"];
+        let warning = format!("{}: it has restarted 3 times", cluster.nodes[0].name);
+        let run = cluster.dsctl(&doctor).await;
+        assert!(run.stdout.contains(&warning), "{run}");
+        cluster.stop_all().await;
+        // Skipping checks never makes an unreachable cluster healthy.
+        cluster.dsctl(&["doctor", "cluster", "health", "--skip", "DS-NET"]).await.expect(1);
+        cluster.spawn_all().await;
+        assert!(!cluster.dsctl(&doctor).await.stdout.contains("has restarted"));
     }
 }

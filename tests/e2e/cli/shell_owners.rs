@@ -120,23 +120,6 @@ async fn a_sibling_that_waits_for_its_turn_is_shown_and_can_give_up() {
 }
 
 #[tokio::test]
-async fn a_nested_command_says_that_it_waits_for_its_turn() {
-    let cluster = Cluster::start(1).await;
-    let steps = "dsctl lock acquire x --ttl 10m >/dev/null; dsctl lock run x -- true 2>said &
-        until grep -qs waiting said; do sleep 0.05; done; kill $!; wait; cat said";
-    fs::write(cluster.folder().join("steps"), steps).unwrap();
-    let run = run_bash_script(&cluster, "dsctl lock run x -- bash -e steps").await;
-    let said = &run.expect(0).stdout;
-    assert!(
-        said.contains("same `lock run`") && said.contains("--shared or the same --id"),
-        "{run}"
-    );
-    // Now the level that `lock acquire` has left blocks a command of another `lock run`.
-    let run = run_bash_script(&cluster, "dsctl lock run y -- dsctl lock run x -w 3 -- true").await;
-    assert!(!run.expect(75).stderr.contains("its turn"), "{run}");
-}
-
-#[tokio::test]
 async fn a_deadlock_across_several_commands_has_one_victim() {
     let cluster = Cluster::start(1).await;
     // Each script requests its second lock only after the other script holds that lock.
@@ -195,50 +178,6 @@ async fn the_owner_name_needs_no_user_variable_and_tolerates_invalid_utf8() {
     assert_eq!(take("b", ("DSCTL_OWNER", b"caf\xe9")).await, "caf\u{fffd}");
 }
 
-/// The command becomes root, as with sudo, so the user who runs `dsctl` may not signal it.
-#[tokio::test]
-async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
-    assert!(rustix::process::getuid().is_root(), "this test makes a program that runs as root");
-    let cluster = Cluster::start(1).await;
-    fs::set_permissions(cluster.folder(), fs::Permissions::from_mode(0o755)).unwrap();
-    let become_root = cluster.folder().join("become-root");
-    fs::copy("/usr/bin/setpriv", &become_root).unwrap();
-    chown(&become_root, Some(0), Some(0)).unwrap();
-    fs::set_permissions(&become_root, fs::Permissions::from_mode(0o4755)).unwrap();
-    let tool = cluster.folder().join("dsctl");
-    fs::copy(binaries::dsctl(), &tool).unwrap();
-    let [tool, become_root] = [&tool, &become_root].map(|path| path.to_str().unwrap());
-    for verb in [["lock", "run"], ["queue", "work"]] {
-        let mut run = Command::new("setpriv");
-        run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool]).args(verb);
-        run.args(["name", "--", "sudo", "true"]).env_clear().env("PATH", "/usr/bin:/bin");
-        run.env("DSCTL_ENDPOINTS", cluster.endpoints());
-        let refused = dsctl::run_command(run).await;
-        assert!(refused.expect(64).stderr.contains("could not stop it"), "{refused}");
-    }
-    let mut run = Command::new("setpriv");
-    // The lock name must be unique, because the search below also sees processes of other tests.
-    run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool, "lock", "run", "setuid"]);
-    // Like sudo, the shell can be signalled, and starts its program in another session.
-    run.args(["--", "sh", "-c", "setsid $0 --reuid=0 sleep 6 & wait", become_root]).env_clear();
-    run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
-    let ended = tokio::spawn(dsctl::run_command(run));
-    let runs = async || {
-        let all = process_tree::with_environment_entry("DSYNC_LOCK_NAME=setuid");
-        all.iter().any(|one| one.name == "sleep").then_some(())
-    };
-    cluster.wait_until("the command to run", runs).await;
-    let shown = cluster.dsctl(&["lock", "show", "setuid", "-o", "json"]).await.ok();
-    let token = shown["holders"][0]["token"].as_str().unwrap();
-    let force = ["lock", "force-release", "setuid", "--token", token, "--reason", "a test"];
-    cluster.dsctl(&force).await.expect(0);
-    let run = ended.await.unwrap();
-    let said = &run.expect(80).stderr;
-    assert!(said.contains("run `sudo dsctl … -- COMMAND`"), "{run}");
-    assert!(said.contains("still running without the lease"), "{run}");
-    assert!(said.contains("dsctl has no permission to stop it"), "{run}");
-}
-
 /// The first process of a container inherits all orphans.
 #[tokio::test]
 async fn as_the_first_process_of_a_container_dsctl_reaps_zombies() {
@@ -250,4 +189,78 @@ async fn as_the_first_process_of_a_container_dsctl_reaps_zombies() {
     let run =
         run_bash_script(&cluster, "unshare -rpf --mount-proc dsctl lock run x -- sh job").await;
     assert!(run.expect(0).stdout.ends_with("clean\n"), "{run}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_nested_command_says_that_it_waits_for_its_turn() {
+        let cluster = Cluster::start(1).await;
+        let steps = "dsctl lock acquire x --ttl 10m >/dev/null; dsctl lock run x -- true 2>said &
+        until grep -qs waiting said; do sleep 0.05; done; kill $!; wait; cat said";
+        fs::write(cluster.folder().join("steps"), steps).unwrap();
+        let run = run_bash_script(&cluster, "dsctl lock run x -- bash -e steps").await;
+        let said = &run.expect(0).stdout;
+        assert!(
+            said.contains("same `lock run`") && said.contains("--shared or the same --id"),
+            "{run}"
+        );
+        // Now the level that `lock acquire` has left blocks a command of another `lock run`.
+        let run =
+            run_bash_script(&cluster, "dsctl lock run y -- dsctl lock run x -w 3 -- true").await;
+        assert!(!run.expect(75).stderr.contains("its turn"), "{run}");
+    }
+
+    /// The command becomes root, as with sudo, so the user who runs `dsctl` may not signal it.
+    #[tokio::test]
+    async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
+        assert!(rustix::process::getuid().is_root(), "this test makes a program that runs as root");
+        let cluster = Cluster::start(1).await;
+        fs::set_permissions(cluster.folder(), fs::Permissions::from_mode(0o755)).unwrap();
+        let become_root = cluster.folder().join("become-root");
+        fs::copy("/usr/bin/setpriv", &become_root).unwrap();
+        chown(&become_root, Some(0), Some(0)).unwrap();
+        fs::set_permissions(&become_root, fs::Permissions::from_mode(0o4755)).unwrap();
+        let tool = cluster.folder().join("dsctl");
+        fs::copy(binaries::dsctl(), &tool).unwrap();
+        let [tool, become_root] = [&tool, &become_root].map(|path| path.to_str().unwrap());
+        for verb in [["lock", "run"], ["queue", "work"]] {
+            let mut run = Command::new("setpriv");
+            run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool]).args(verb);
+            run.args(["name", "--", "sudo", "true"]).env_clear().env("PATH", "/usr/bin:/bin");
+            run.env("DSCTL_ENDPOINTS", cluster.endpoints());
+            let refused = dsctl::run_command(run).await;
+            assert!(refused.expect(64).stderr.contains("could not stop it"), "{refused}");
+        }
+        let mut run = Command::new("setpriv");
+        // The lock name must be unique, because the search below also sees processes of other tests.
+        run.args([
+            "--reuid=12345",
+            "--regid=12345",
+            "--clear-groups",
+            tool,
+            "lock",
+            "run",
+            "setuid",
+        ]);
+        // Like sudo, the shell can be signalled, and starts its program in another session.
+        run.args(["--", "sh", "-c", "setsid $0 --reuid=0 sleep 6 & wait", become_root]).env_clear();
+        run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
+        let ended = tokio::spawn(dsctl::run_command(run));
+        let runs = async || {
+            let all = process_tree::with_environment_entry("DSYNC_LOCK_NAME=setuid");
+            all.iter().any(|one| one.name == "sleep").then_some(())
+        };
+        cluster.wait_until("the command to run", runs).await;
+        let shown = cluster.dsctl(&["lock", "show", "setuid", "-o", "json"]).await.ok();
+        let token = shown["holders"][0]["token"].as_str().unwrap();
+        let force = ["lock", "force-release", "setuid", "--token", token, "--reason", "a test"];
+        cluster.dsctl(&force).await.expect(0);
+        let run = ended.await.unwrap();
+        let said = &run.expect(80).stderr;
+        assert!(said.contains("run `sudo dsctl … -- COMMAND`"), "{run}");
+        assert!(said.contains("still running without the lease"), "{run}");
+        assert!(said.contains("dsctl has no permission to stop it"), "{run}");
+    }
 }

@@ -112,18 +112,6 @@ async fn a_shell_releases_its_own_lock_without_a_flag() {
     assert_prints(&shell, shared, "0\n0\n1\n").await;
 }
 
-#[tokio::test]
-async fn at_a_prompt_only_the_lock_of_another_shell_needs_a_confirmation() {
-    let text = r"printf '%s\n' 'dsctl lock acquire a' 'dsctl lock release a' exit exit |
-            script -qec 'bash --norc -i' /dev/null | grep -c y/N; dsctl lock list -o name
-        step 'dsctl lock acquire b --ttl 5m'
-        for answer in n y; do
-            printf '%s\n' 'dsctl lock release b --yes' $answer exit |
-                script -qec 'bash --norc -o vi -i' /dev/null | grep -c y/N; dsctl lock list -o name
-        done";
-    assert_prints(&Shell::start(), text, "0\n0\n1\nb\n1\n").await;
-}
-
 /// A shell replaces a subshell with its last command, whose parent is then the main shell.
 #[tokio::test]
 async fn a_refused_sibling_or_parent_leaves_the_lock_of_a_running_subshell_alone() {
@@ -200,5 +188,17 @@ mod long {
             echo y | DSCTL_YES=$yes script -qec "$job" /dev/null >/dev/null; echo $?
         done; done"#;
         assert_prints(&Shell::start(), text, "0\n77\n77\n77\n77\n77\n77\n").await;
+    }
+
+    #[tokio::test]
+    async fn at_a_prompt_only_the_lock_of_another_shell_needs_a_confirmation() {
+        let text = r"printf '%s\n' 'dsctl lock acquire a' 'dsctl lock release a' exit exit |
+            script -qec 'bash --norc -i' /dev/null | grep -c y/N; dsctl lock list -o name
+        step 'dsctl lock acquire b --ttl 5m'
+        for answer in n y; do
+            printf '%s\n' 'dsctl lock release b --yes' $answer exit |
+                script -qec 'bash --norc -o vi -i' /dev/null | grep -c y/N; dsctl lock list -o name
+        done";
+        assert_prints(&Shell::start(), text, "0\n0\n1\nb\n1\n").await;
     }
 }

@@ -102,19 +102,25 @@ async fn zsh_completes_subcommands_options_and_values() {
     assert_completions("zsh", &output, &completed);
 }
 
-#[tokio::test]
-async fn man_renders_every_page_without_a_warning() {
-    let folder = TempDir::with_prefix("dsync-man-").unwrap();
-    let pages = folder.path().join("pages");
-    dsctl::run("", &["man", "--dir", pages.to_str().unwrap()]).await.expect(0);
-    let files: Vec<String> =
-        fs::read_dir(&pages).unwrap().map(|e| e.unwrap().path().display().to_string()).collect();
-    assert!(files.len() > 80, "{files:?}");
-    let mut arguments = vec!["--warnings", "-P", "cat", "-l"];
-    arguments.extend(files.iter().map(String::as_str));
-    let output = run_program("man", "man-db", &arguments, folder.path());
-    let text = String::from_utf8_lossy(&output.stdout);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.is_empty(), "{said}");
-    assert!(text.contains("dsctl-lock-acquire") && text.contains("--ttl"), "{text}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn man_renders_every_page_without_a_warning() {
+        let folder = TempDir::with_prefix("dsync-man-").unwrap();
+        let pages = folder.path().join("pages");
+        dsctl::run("", &["man", "--dir", pages.to_str().unwrap()]).await.expect(0);
+        let files: Vec<String> = fs::read_dir(&pages)
+            .unwrap()
+            .map(|e| e.unwrap().path().display().to_string())
+            .collect();
+        assert!(files.len() > 80, "{files:?}");
+        let mut arguments = vec!["--warnings", "-P", "cat", "-l"];
+        arguments.extend(files.iter().map(String::as_str));
+        let output = run_program("man", "man-db", &arguments, folder.path());
+        let text = String::from_utf8_lossy(&output.stdout);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.is_empty(), "{said}");
+        assert!(text.contains("dsctl-lock-acquire") && text.contains("--ttl"), "{text}");
+    }
 }

@@ -228,28 +228,32 @@ impl Kubernetes {
     }
 }
 
-#[tokio::test]
-async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
-    let Some(network) = Namespace::enter() else { return };
-    network.own("10.97.0.0/24");
-    let mut cluster = Kubernetes::new(network.start_name_server(1));
-    cluster.apply().await;
-    cluster.wait_until_healthy().await;
-    for write in ["lock acquire kept --ttl 1h", "queue push q kept", "cache set k kept"] {
-        let words: Vec<_> = ["dsctl"].into_iter().chain(write.split(' ')).collect();
-        cluster.exec("dsync-queue-1", &words).await.expect(0);
-    }
-    cluster.run_documented_steps("Add").await;
-    for pod in cluster.pods.keys().cloned().collect::<Vec<_>>() {
-        cluster.start(&pod);
-    }
-    cluster.wait_until_healthy().await;
-    // Scale down and up again, so that the same pod names return with empty volumes.
-    cluster.run_documented_steps("Remove").await;
-    cluster.run_documented_steps("Add").await;
-    cluster.wait_until_healthy().await;
-    for read in ["lock show kept", "queue peek q", "cache get k"] {
-        let words: Vec<_> = ["dsctl"].into_iter().chain(read.split(' ')).collect();
-        assert!(cluster.exec("dsync-lock-4", &words).await.expect(0).stdout.contains("kept"));
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
+        let Some(network) = Namespace::enter() else { return };
+        network.own("10.97.0.0/24");
+        let mut cluster = Kubernetes::new(network.start_name_server(1));
+        cluster.apply().await;
+        cluster.wait_until_healthy().await;
+        for write in ["lock acquire kept --ttl 1h", "queue push q kept", "cache set k kept"] {
+            let words: Vec<_> = ["dsctl"].into_iter().chain(write.split(' ')).collect();
+            cluster.exec("dsync-queue-1", &words).await.expect(0);
+        }
+        cluster.run_documented_steps("Add").await;
+        for pod in cluster.pods.keys().cloned().collect::<Vec<_>>() {
+            cluster.start(&pod);
+        }
+        cluster.wait_until_healthy().await;
+        // Scale down and up again, so that the same pod names return with empty volumes.
+        cluster.run_documented_steps("Remove").await;
+        cluster.run_documented_steps("Add").await;
+        cluster.wait_until_healthy().await;
+        for read in ["lock show kept", "queue peek q", "cache get k"] {
+            let words: Vec<_> = ["dsctl"].into_iter().chain(read.split(' ')).collect();
+            assert!(cluster.exec("dsync-lock-4", &words).await.expect(0).stdout.contains("kept"));
+        }
     }
 }

@@ -257,81 +257,6 @@ async fn run_redis_procedure(redis: &mut Redis, backup: &Path, name: &str) {
     }
 }
 
-#[tokio::test]
-async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
-    // Redis has ACL users, as in the Compose setup.
-    let secrets = tempfile::TempDir::new().unwrap();
-    let file = |name: &str| secrets.path().join(name).display().to_string();
-    let secret = file("cluster.secret");
-    let acl = file("users.acl");
-    let password = file("redis.password");
-    let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
-    dsctl::run("", &init).await.expect(0);
-    let args = vec!["--aclfile".to_owned(), acl];
-    let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
-    let mut redis = Redis::start(plan).await;
-    let lines = format!(
-        "REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_USERNAME=dsync\nREDIS_PASSWORD_FILE={password}\n",
-        redis.port()
-    );
-    let mut queue =
-        Cluster::prepare(Plan { role: Some(Role::Queue), size: 2, lines, ..Plan::default() });
-    queue.spawn_all().await;
-    write_sample(&queue, Role::Queue).await;
-    let backup = queue.folder().to_owned();
-    fs::copy(password, backup.join("redis.password")).unwrap();
-    run_redis_procedure(&mut redis, &backup, REDIS_SAVED).await;
-
-    // Delete all Redis data. Copying the RDB file back is not enough to restore it.
-    redis.kill9();
-    for entry in fs::read_dir(redis.folder()).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
-    }
-    fs::copy(backup.join("redis.rdb"), redis.folder().join("dump.rdb")).unwrap();
-    // Restart one node too, which must then detect the data loss from its own disk.
-    queue.node(1).kill();
-    redis.restart().await;
-    queue.spawn_all().await;
-    for node in &queue.nodes {
-        let told = async || node.logged().contains("redis-emptied").then_some(());
-        queue.wait_until("it to miss everything", told).await;
-    }
-    let problems = async || {
-        let status = queue.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
-        status.contains("has lost all its data")
-    };
-    assert!(problems().await, "it is told to who asks");
-
-    run_redis_procedure(&mut redis, &backup, REDIS_RESTORED).await;
-    queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
-    queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;
-}
-
-/// A test cannot repoint a host name, so the node is given the new port instead. An operator makes
-/// a similar edit if `REDIS_HOST` is an IP address.
-#[tokio::test]
-async fn redis_can_be_moved_to_a_new_server_without_losing_jobs() {
-    let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
-    let old = Redis::start(plan.clone()).await;
-    let new = Redis::start(plan).await;
-    let [from, to] = [&old, &new].map(|redis| format!("REDIS_PORT={}\n", redis.port()));
-    let lines = format!("REDIS_HOST=127.0.0.1\n{from}");
-    let role = Some(Role::Queue);
-    let mut queue = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
-    queue.spawn_all().await;
-    write_sample(&queue, Role::Queue).await;
-    let commands = procedure_commands(REDIS_MOVED)
-        .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
-        .replace("old-redis:6379", &format!("localhost:{}", old.port()))
-        .replace("new-redis:6379", &format!("localhost:{}", new.port()));
-    run_shell_commands(queue.folder(), "", &commands);
-    queue.node(0).kill();
-    queue.node(0).edit_env_file(&from, &to);
-    queue.spawn_all().await;
-    queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
-}
-
 /// Log rotation often sends SIGHUP, which must not stop the node.
 #[tokio::test]
 async fn a_node_keeps_logging_after_log_rotation_and_sighup() {
@@ -494,5 +419,80 @@ mod long {
                 .await
                 .expect_healthy();
         }
+    }
+
+    #[tokio::test]
+    async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
+        // Redis has ACL users, as in the Compose setup.
+        let secrets = tempfile::TempDir::new().unwrap();
+        let file = |name: &str| secrets.path().join(name).display().to_string();
+        let secret = file("cluster.secret");
+        let acl = file("users.acl");
+        let password = file("redis.password");
+        let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
+        dsctl::run("", &init).await.expect(0);
+        let args = vec!["--aclfile".to_owned(), acl];
+        let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
+        let mut redis = Redis::start(plan).await;
+        let lines = format!(
+            "REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_USERNAME=dsync\nREDIS_PASSWORD_FILE={password}\n",
+            redis.port()
+        );
+        let mut queue =
+            Cluster::prepare(Plan { role: Some(Role::Queue), size: 2, lines, ..Plan::default() });
+        queue.spawn_all().await;
+        write_sample(&queue, Role::Queue).await;
+        let backup = queue.folder().to_owned();
+        fs::copy(password, backup.join("redis.password")).unwrap();
+        run_redis_procedure(&mut redis, &backup, REDIS_SAVED).await;
+
+        // Delete all Redis data. Copying the RDB file back is not enough to restore it.
+        redis.kill9();
+        for entry in fs::read_dir(redis.folder()).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
+        }
+        fs::copy(backup.join("redis.rdb"), redis.folder().join("dump.rdb")).unwrap();
+        // Restart one node too, which must then detect the data loss from its own disk.
+        queue.node(1).kill();
+        redis.restart().await;
+        queue.spawn_all().await;
+        for node in &queue.nodes {
+            let told = async || node.logged().contains("redis-emptied").then_some(());
+            queue.wait_until("it to miss everything", told).await;
+        }
+        let problems = async || {
+            let status = queue.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
+            status.contains("has lost all its data")
+        };
+        assert!(problems().await, "it is told to who asks");
+
+        run_redis_procedure(&mut redis, &backup, REDIS_RESTORED).await;
+        queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
+        queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;
+    }
+
+    /// A test cannot repoint a host name, so the node is given the new port instead. An operator makes
+    /// a similar edit if `REDIS_HOST` is an IP address.
+    #[tokio::test]
+    async fn redis_can_be_moved_to_a_new_server_without_losing_jobs() {
+        let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
+        let old = Redis::start(plan.clone()).await;
+        let new = Redis::start(plan).await;
+        let [from, to] = [&old, &new].map(|redis| format!("REDIS_PORT={}\n", redis.port()));
+        let lines = format!("REDIS_HOST=127.0.0.1\n{from}");
+        let role = Some(Role::Queue);
+        let mut queue = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+        queue.spawn_all().await;
+        write_sample(&queue, Role::Queue).await;
+        let commands = procedure_commands(REDIS_MOVED)
+            .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
+            .replace("old-redis:6379", &format!("localhost:{}", old.port()))
+            .replace("new-redis:6379", &format!("localhost:{}", new.port()));
+        run_shell_commands(queue.folder(), "", &commands);
+        queue.node(0).kill();
+        queue.node(0).edit_env_file(&from, &to);
+        queue.spawn_all().await;
+        queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
     }
 }

@@ -16,7 +16,15 @@ fn create_build_context() -> TempDir {
     let at = |path: &str| folder.path().join(path);
     let shared =
         ["commit", "core", "derive", "doctor", "ops", "rpc"].map(|name| format!("shared/{name}"));
-    let crates = || shared.iter().map(String::as_str).chain(["daemon", "cli", "tests"]);
+    let crates = || {
+        shared.iter().map(String::as_str).chain([
+            "daemon",
+            "cli",
+            "tests",
+            "tests/harness",
+            "tests/sim",
+        ])
+    };
     for path in crates().chain(["docker", ".cargo"]) {
         fs::create_dir_all(at(path)).expect("the folder is writable");
     }

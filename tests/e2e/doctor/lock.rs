@@ -124,29 +124,6 @@ async fn node_names_do_not_affect_readiness() {
     cluster.wait_until("readiness", async || says(" 200 ").await).await;
 }
 
-#[tokio::test]
-async fn a_frozen_node_is_diagnosed_within_the_time_limit() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.wait_for_convergence().await;
-    let leader = cluster.wait_for_leader().await.at;
-    let frozen = (leader + 1) % 3;
-    cluster.node(frozen).signal(Signal::STOP);
-    let begun = Instant::now();
-    let report = Diagnosis::of(&cluster.endpoints()).await;
-    let took = begun.elapsed();
-    // Starting a frozen node would not help, so it must not be reported as down, even if no other
-    // node can be asked.
-    let listen = cluster.nodes[frozen].listen.clone();
-    let alone = Diagnosis::of(&listen).await;
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::STOP));
-    let all = Diagnosis::of(&cluster.endpoints()).await;
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::CONT));
-    report.expect("failed", "DS-NET-012", &cluster.nodes[frozen].name);
-    alone.expect("failed", "DS-NET-012", &listen);
-    all.expect("failed", "DS-NET-012", &cluster.nodes[0].listen);
-    assert_within(took, LONGEST);
-}
-
 /// The lock nodes know of queue nodes, of which first one and then all are killed. Another address
 /// in their lists has never answered.
 #[tokio::test]
@@ -225,25 +202,6 @@ async fn a_node_that_lists_itself_as_a_peer_is_diagnosed() {
         })
         .await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-005", &name);
-}
-
-#[tokio::test]
-async fn two_nodes_with_the_same_id_are_diagnosed() {
-    let mut cluster = Cluster::prepare(Plan::default());
-    cluster.node(2).edit_env_file("NODE_ID=node-lock-3", "NODE_ID=node-lock-2");
-    cluster.spawn_all().await;
-    for at in 0..3 {
-        let listen = cluster.nodes[at].listen.clone();
-        cluster
-            .wait_until("the node to answer", async || {
-                (dsctl::run(&listen, &["node", "ping", &listen]).await.code == 0).then_some(())
-            })
-            .await;
-    }
-    Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-006", "node-lock-2");
-    // Asked through one of the duplicates, the doctor finds the other and must tell them apart.
-    let one = &cluster.nodes[1].listen;
-    Diagnosis::of(one).await.expect("failed", "DS-NET-006", "node-lock-2");
 }
 
 /// Without peers, each node forms a cluster of its own.
@@ -471,5 +429,51 @@ mod basic {
         let mut cluster = Cluster::prepare(Plan::default());
         let nowhere = address(cluster.spare_port());
         Diagnosis::of(&nowhere).await.expect("failed", "DS-NET-001", "");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frozen_node_is_diagnosed_within_the_time_limit() {
+        let mut cluster = Cluster::start(3).await;
+        cluster.wait_for_convergence().await;
+        let leader = cluster.wait_for_leader().await.at;
+        let frozen = (leader + 1) % 3;
+        cluster.node(frozen).signal(Signal::STOP);
+        let begun = Instant::now();
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        let took = begun.elapsed();
+        // Starting a frozen node would not help, so it must not be reported as down, even if no other
+        // node can be asked.
+        let listen = cluster.nodes[frozen].listen.clone();
+        let alone = Diagnosis::of(&listen).await;
+        cluster.nodes.iter().for_each(|node| node.signal(Signal::STOP));
+        let all = Diagnosis::of(&cluster.endpoints()).await;
+        cluster.nodes.iter().for_each(|node| node.signal(Signal::CONT));
+        report.expect("failed", "DS-NET-012", &cluster.nodes[frozen].name);
+        alone.expect("failed", "DS-NET-012", &listen);
+        all.expect("failed", "DS-NET-012", &cluster.nodes[0].listen);
+        assert_within(took, LONGEST);
+    }
+
+    #[tokio::test]
+    async fn two_nodes_with_the_same_id_are_diagnosed() {
+        let mut cluster = Cluster::prepare(Plan::default());
+        cluster.node(2).edit_env_file("NODE_ID=node-lock-3", "NODE_ID=node-lock-2");
+        cluster.spawn_all().await;
+        for at in 0..3 {
+            let listen = cluster.nodes[at].listen.clone();
+            cluster
+                .wait_until("the node to answer", async || {
+                    (dsctl::run(&listen, &["node", "ping", &listen]).await.code == 0).then_some(())
+                })
+                .await;
+        }
+        Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-006", "node-lock-2");
+        // Asked through one of the duplicates, the doctor finds the other and must tell them apart.
+        let one = &cluster.nodes[1].listen;
+        Diagnosis::of(one).await.expect("failed", "DS-NET-006", "node-lock-2");
     }
 }

@@ -58,34 +58,6 @@ async fn nodes_started_in_another_directory_report_their_new_data_dir() {
 }
 
 #[tokio::test]
-async fn cluster_wait_notices_a_dead_voter_even_if_another_role_answers_first() {
-    let queue =
-        Plan { size: 1, role: Some(Role::Queue), lines: "STORE=raft".into(), ..Plan::default() };
-    let (queues, mut locks) = tokio::join!(Cluster::start_plan(queue), Cluster::start(3));
-    let wait = async |endpoints: String, time| {
-        dsctl::run(&endpoints, &["cluster", "wait", "--for", "all-up", "--timeout", time]).await
-    };
-    let all = format!("{},{}", queues.endpoints(), locks.endpoints());
-    let few = format!("{},{}", queues.endpoints(), locks.nodes[0].listen);
-    for endpoints in [&all, &few] {
-        let said = wait(endpoints.clone(), "30s").await;
-        assert!(said.expect(0).stdout.contains("4 of 4"), "{said}");
-    }
-    locks.node(1).kill();
-    // Repeat, because the endpoint that is asked for the node directory is chosen at random.
-    for endpoints in [&all, &few].repeat(4) {
-        wait(endpoints.clone(), "500ms").await.expect(75);
-    }
-    // No reachable node knows of the node that is down.
-    let down = &locks.nodes[1].listen;
-    let said = wait(format!("{},{down}", queues.endpoints()), "30s").await;
-    assert!(
-        said.expect(0).stdout.contains(&format!("nothing has answered yet at {down}")),
-        "{said}"
-    );
-}
-
-#[tokio::test]
 async fn a_moved_member_is_diagnosed_as_outdated_peer_lists() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
@@ -106,40 +78,76 @@ async fn a_moved_member_is_diagnosed_as_outdated_peer_lists() {
     assert!(!said.contains("two nodes have the NODE_ID"), "{said}");
 }
 
-#[tokio::test]
-async fn cluster_wait_ignores_an_unlisted_node_that_stopped_gracefully() {
-    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let mut cluster = Cluster::start_plan(Plan { size: 1, ..Plan::default() }).await;
-    let port = redis.port();
-    let lines = format!(
-        "REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\nCLUSTER_ADDRESSES={}\n",
-        cluster.endpoints()
-    );
-    let [_stays, mut stops, mut dies] = ["stays", "stops", "dies"].map(|name| {
-        let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
-        let mut node = Node::prepare(cluster.folder(), name, port, metrics, &lines);
-        node.role = Role::Queue;
-        node.spawn();
-        node
-    });
-    let wait = async |goal, time| {
-        cluster.dsctl(&["cluster", "wait", "--for", goal, "--timeout", time]).await
-    };
-    wait("nodes=4", "30s").await.expect(0);
-    stops.signal(Signal::TERM);
-    assert_eq!(stops.exit_code(std::time::Duration::from_secs(30)).await, 0);
-    // A node that had left without notice would be waited for during a whole minute.
-    let left = wait("all-up", "20s").await;
-    assert!(left.expect(0).stdout.contains("3 of 3"), "{left:?}");
-    stops.spawn();
-    wait("nodes=4", "30s").await.expect(0);
+mod long {
+    use super::*;
 
-    // A frozen node uses up the whole timeout of a check, so the overall timeout interrupts the
-    // last check.
-    dies.signal(Signal::STOP);
-    for time in ["1400ms", "2600ms"] {
-        let said = wait("all-up", time).await;
-        assert!(said.expect(75).stderr.contains("3 of 4 nodes serve; dies:"), "{said:?}");
+    #[tokio::test]
+    async fn cluster_wait_notices_a_dead_voter_even_if_another_role_answers_first() {
+        let queue = Plan {
+            size: 1,
+            role: Some(Role::Queue),
+            lines: "STORE=raft".into(),
+            ..Plan::default()
+        };
+        let (queues, mut locks) = tokio::join!(Cluster::start_plan(queue), Cluster::start(3));
+        let wait = async |endpoints: String, time| {
+            dsctl::run(&endpoints, &["cluster", "wait", "--for", "all-up", "--timeout", time]).await
+        };
+        let all = format!("{},{}", queues.endpoints(), locks.endpoints());
+        let few = format!("{},{}", queues.endpoints(), locks.nodes[0].listen);
+        for endpoints in [&all, &few] {
+            let said = wait(endpoints.clone(), "30s").await;
+            assert!(said.expect(0).stdout.contains("4 of 4"), "{said}");
+        }
+        locks.node(1).kill();
+        // Repeat, because the endpoint that is asked for the node directory is chosen at random.
+        for endpoints in [&all, &few].repeat(4) {
+            wait(endpoints.clone(), "500ms").await.expect(75);
+        }
+        // No reachable node knows of the node that is down.
+        let down = &locks.nodes[1].listen;
+        let said = wait(format!("{},{down}", queues.endpoints()), "30s").await;
+        assert!(
+            said.expect(0).stdout.contains(&format!("nothing has answered yet at {down}")),
+            "{said}"
+        );
     }
-    dies.kill();
+
+    #[tokio::test]
+    async fn cluster_wait_ignores_an_unlisted_node_that_stopped_gracefully() {
+        let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+        let mut cluster = Cluster::start_plan(Plan { size: 1, ..Plan::default() }).await;
+        let port = redis.port();
+        let lines = format!(
+            "REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\nCLUSTER_ADDRESSES={}\n",
+            cluster.endpoints()
+        );
+        let [_stays, mut stops, mut dies] = ["stays", "stops", "dies"].map(|name| {
+            let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
+            let mut node = Node::prepare(cluster.folder(), name, port, metrics, &lines);
+            node.role = Role::Queue;
+            node.spawn();
+            node
+        });
+        let wait = async |goal, time| {
+            cluster.dsctl(&["cluster", "wait", "--for", goal, "--timeout", time]).await
+        };
+        wait("nodes=4", "30s").await.expect(0);
+        stops.signal(Signal::TERM);
+        assert_eq!(stops.exit_code(std::time::Duration::from_secs(30)).await, 0);
+        // A node that had left without notice would be waited for during a whole minute.
+        let left = wait("all-up", "20s").await;
+        assert!(left.expect(0).stdout.contains("3 of 3"), "{left:?}");
+        stops.spawn();
+        wait("nodes=4", "30s").await.expect(0);
+
+        // A frozen node uses up the whole timeout of a check, so the overall timeout interrupts the
+        // last check.
+        dies.signal(Signal::STOP);
+        for time in ["1400ms", "2600ms"] {
+            let said = wait("all-up", time).await;
+            assert!(said.expect(75).stderr.contains("3 of 4 nodes serve; dies:"), "{said:?}");
+        }
+        dies.kill();
+    }
 }

@@ -15,21 +15,6 @@ use crate::doctor::redis::{durable_redis_plan, start_healthy};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-#[tokio::test]
-async fn the_new_master_of_a_demoted_redis_is_named() {
-    let (old, new) =
-        tokio::join!(Redis::start(durable_redis_plan()), Redis::start(durable_redis_plan()));
-    let cluster = start_healthy(&old).await;
-    redis::cmd("REPLICAOF").arg("127.0.0.1").arg(new.port()).exec(&mut old.connection()).unwrap();
-    let summary = format!("is a replica of 127.0.0.1:{}", new.port());
-    let found = Diagnosis::wait_for_root_cause(&cluster.endpoints(), &summary, PATIENCE).await;
-    let fix = found.root_text("fix");
-    assert!(
-        fix.contains(&format!("REDIS_PORT={}", new.port())) && !fix.contains("NO ONE"),
-        "{fix}"
-    );
-}
-
 mod long {
     use super::*;
 
@@ -119,5 +104,24 @@ mod long {
                 "{said}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn the_new_master_of_a_demoted_redis_is_named() {
+        let (old, new) =
+            tokio::join!(Redis::start(durable_redis_plan()), Redis::start(durable_redis_plan()));
+        let cluster = start_healthy(&old).await;
+        redis::cmd("REPLICAOF")
+            .arg("127.0.0.1")
+            .arg(new.port())
+            .exec(&mut old.connection())
+            .unwrap();
+        let summary = format!("is a replica of 127.0.0.1:{}", new.port());
+        let found = Diagnosis::wait_for_root_cause(&cluster.endpoints(), &summary, PATIENCE).await;
+        let fix = found.root_text("fix");
+        assert!(
+            fix.contains(&format!("REDIS_PORT={}", new.port())) && !fix.contains("NO ONE"),
+            "{fix}"
+        );
     }
 }

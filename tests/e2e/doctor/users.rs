@@ -12,26 +12,6 @@ use crate::doctor::redis::{durable_redis_plan, start_healthy};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_producer_that_fills_the_memory_is_named_first() {
-    let cluster = machines::start(3, "MAX_MEMORY_BYTES=128MiB").await;
-    let at = &cluster.nodes[0].listen;
-    let push = async |queue: &str, name: &str, payload: &[u8]| {
-        let line = format!("POST /v1/queue/push/{queue}");
-        web::ask_with(at, &line, &[("User-Agent", name)], payload).await.status < 300
-    };
-    assert!(push("mails", "shop", b"hello").await);
-    let payload = vec![b'x'; 200_000];
-    // A single queue may take only a part of the memory.
-    for queue in ["exports", "exports-2", "exports-3", "exports-4"] {
-        while push(queue, "exporter/2", &payload).await {}
-    }
-    let (evidence, fix) =
-        Diagnosis::wait_for_evidence(&cluster.endpoints(), "its memory is", PATIENCE).await;
-    assert!(evidence.contains("exporter/2 at 127.0.0.1 has pushed"), "{evidence}");
-    assert!(fix.starts_with("if exporter/2 at 127.0.0.1 should not push so much"), "{fix}");
-}
-
-#[tokio::test]
 async fn another_application_that_fills_redis_is_blamed_instead_of_the_queues() {
     let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start_healthy(&redis).await;
@@ -79,4 +59,28 @@ async fn usage_lists_clients_collections_subscribers_and_slow_scripts() {
     assert!((2_900..3_100).contains(&usage["prefixes"][0]["keys"].as_u64().unwrap()), "{usage}");
     assert_eq!([&usage["keys"][0]["key"], &usage["keys"][0]["type"]], ["scores", "zset"]);
     assert!(sha.contains(usage["scripts"][0]["sha"].as_str().unwrap()), "{usage}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_producer_that_fills_the_memory_is_named_first() {
+        let cluster = machines::start(3, "MAX_MEMORY_BYTES=128MiB").await;
+        let at = &cluster.nodes[0].listen;
+        let push = async |queue: &str, name: &str, payload: &[u8]| {
+            let line = format!("POST /v1/queue/push/{queue}");
+            web::ask_with(at, &line, &[("User-Agent", name)], payload).await.status < 300
+        };
+        assert!(push("mails", "shop", b"hello").await);
+        let payload = vec![b'x'; 200_000];
+        // A single queue may take only a part of the memory.
+        for queue in ["exports", "exports-2", "exports-3", "exports-4"] {
+            while push(queue, "exporter/2", &payload).await {}
+        }
+        let (evidence, fix) =
+            Diagnosis::wait_for_evidence(&cluster.endpoints(), "its memory is", PATIENCE).await;
+        assert!(evidence.contains("exporter/2 at 127.0.0.1 has pushed"), "{evidence}");
+        assert!(fix.starts_with("if exporter/2 at 127.0.0.1 should not push so much"), "{fix}");
+    }
 }

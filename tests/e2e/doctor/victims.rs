@@ -45,11 +45,6 @@ async fn check_job_that_kills_its_worker(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_job_that_kills_its_worker_is_named() {
-    check_job_that_kills_its_worker(&machines::start(3, "").await).await;
-}
-
-#[tokio::test]
 async fn a_job_that_kills_its_worker_is_named_on_redis() {
     let redis = Redis::start(durable_redis_plan()).await;
     check_job_that_kills_its_worker(&start_healthy(&redis).await).await;
@@ -72,28 +67,8 @@ async fn check_jobs_of_dead_worker(cluster: &Cluster) {
         .await;
 }
 
-#[tokio::test]
-async fn sessions_that_large_values_evict_are_named_with_those_values() {
-    let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB").await;
-    let mut client = Resp::open(&cluster.nodes[0].listen).await;
-    let (session, page) = ("s".repeat(1_000), "p".repeat(4_000));
-    let pages = || (0..700).map(|number| format!("page:{number}"));
-    client.pipeline(&pages().map(|key| format!("SET {key} {page}")).collect::<Vec<_>>()).await;
-    for round in 0..30 {
-        // The pages are read all the time, so the hit rate is high and they are not evicted.
-        client.pipeline(&pages().map(|key| format!("GET {key}")).collect::<Vec<_>>()).await;
-        let sessions =
-            (0..50).map(|number| format!("SET session:{round}x{number} {session} EX 7200"));
-        client.pipeline(&sessions.collect::<Vec<_>>()).await;
-    }
-    let summary = "the cache evicts keys long before they expire";
-    let (evidence, _) = Diagnosis::wait_for_evidence(&cluster.endpoints(), summary, PATIENCE).await;
-    assert!(evidence.contains("begin with \"session:\""), "{evidence}");
-    assert!(evidence.contains("keys with the prefix \"page:\" take"), "{evidence}");
-}
-
 mod long {
-    use super::{Diagnosis, Duration, PATIENCE, Resp, machines, sleep};
+    use super::*;
 
     #[tokio::test]
     async fn a_list_of_jobs_that_no_worker_pops_from_is_named_until_one_does() {
@@ -116,5 +91,31 @@ mod long {
         let redis = Redis::start(durable_redis_plan()).await;
         let (on_raft, on_redis) = tokio::join!(machines::start(3, ""), start_healthy(&redis));
         tokio::join!(check_jobs_of_dead_worker(&on_raft), check_jobs_of_dead_worker(&on_redis));
+    }
+
+    #[tokio::test]
+    async fn a_job_that_kills_its_worker_is_named() {
+        check_job_that_kills_its_worker(&machines::start(3, "").await).await;
+    }
+
+    #[tokio::test]
+    async fn sessions_that_large_values_evict_are_named_with_those_values() {
+        let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB").await;
+        let mut client = Resp::open(&cluster.nodes[0].listen).await;
+        let (session, page) = ("s".repeat(1_000), "p".repeat(4_000));
+        let pages = || (0..700).map(|number| format!("page:{number}"));
+        client.pipeline(&pages().map(|key| format!("SET {key} {page}")).collect::<Vec<_>>()).await;
+        for round in 0..30 {
+            // The pages are read all the time, so the hit rate is high and they are not evicted.
+            client.pipeline(&pages().map(|key| format!("GET {key}")).collect::<Vec<_>>()).await;
+            let sessions =
+                (0..50).map(|number| format!("SET session:{round}x{number} {session} EX 7200"));
+            client.pipeline(&sessions.collect::<Vec<_>>()).await;
+        }
+        let summary = "the cache evicts keys long before they expire";
+        let (evidence, _) =
+            Diagnosis::wait_for_evidence(&cluster.endpoints(), summary, PATIENCE).await;
+        assert!(evidence.contains("begin with \"session:\""), "{evidence}");
+        assert!(evidence.contains("keys with the prefix \"page:\" take"), "{evidence}");
     }
 }

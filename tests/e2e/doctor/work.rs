@@ -149,11 +149,6 @@ async fn check_queues_blocked_by_limits(queues: &Queues) {
     queues.check_warning_and_fix("slow", ("rate_limit", "the rate limit of 1 in 1h"), "rate").await;
 }
 
-#[tokio::test]
-async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_raft() {
-    check_blocked_queues(false).await;
-}
-
 async fn check_rejected_and_failing_jobs(on_redis: bool) {
     let queues = Queues::start(on_redis).await;
     queues.fill("full", "--max-jobs 3").await;
@@ -187,11 +182,6 @@ async fn check_dead_jobs_and_short_leases(queues: &Queues) {
         queues.run("pop long --max 3 --lease 1s --wait 20s").await;
     }
     Diagnosis::wait_for_finding(&queues.cluster, "whose lease of 1s ran out").await;
-}
-
-#[tokio::test]
-async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_raft() {
-    check_rejected_and_failing_jobs(false).await;
 }
 
 #[tokio::test]
@@ -250,5 +240,15 @@ mod long {
     #[tokio::test]
     async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_redis() {
         check_rejected_and_failing_jobs(true).await;
+    }
+
+    #[tokio::test]
+    async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_raft() {
+        check_blocked_queues(false).await;
+    }
+
+    #[tokio::test]
+    async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_raft() {
+        check_rejected_and_failing_jobs(false).await;
     }
 }

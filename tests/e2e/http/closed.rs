@@ -80,52 +80,6 @@ async fn usual_clients_verify_the_node_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn go_and_node_clients_verify_the_node_certificate() {
-    let cluster = machines::start(1, &closed_plan("").lines).await;
-    let authority = cluster.dsctl(&["ca"]).await.expect(0).stdout.clone();
-    let token = secret().token(Right::Writer);
-    for mut demo in super::quick::client_demo_commands(&cluster.nodes[0].listen) {
-        let mut run = |token: &str, authority: &str| {
-            let output = demo.env("DSYNC_TOKEN", token).env("CA_PEM", authority).output().unwrap();
-            let said = [output.stdout, output.stderr].concat();
-            (output.status.success(), String::from_utf8_lossy(&said).into_owned())
-        };
-        let (done, said) = run(token.expose(), &authority);
-        assert!(done && said.contains("hello ann"), "{said}");
-        let (done, said) = run(token.expose(), "");
-        assert!(!done && said.contains("certificate"), "without the CA: {said}");
-        let (done, said) = run("", &authority);
-        assert!(!done && said.contains("token"), "without the token: {said}");
-    }
-}
-
-/// Java is tested separately because it has its own trust stores.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn java_verifies_the_node_certificate() {
-    let cluster = start_closed_node("").await;
-    let folder = TempDir::new().unwrap();
-    let authority = folder.path().join("dsync.pem");
-    std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
-    let address = cluster.nodes[0].listen.replace("127.0.0.1", "localhost");
-    let url = &format!("https://{address}/v1/lock/list");
-    let token = secret().token(Right::Writer);
-    let token = token.expose();
-    let store = folder.path().join("store").display().to_string();
-    let import = ["-importcert", "-noprompt", "-storepass", "changeit", "-keystore", &store];
-    run_ok("keytool", &[&import[..], &["-file", authority.to_str().unwrap()]].concat(), &[]);
-    let code = "import java.net.URI; import java.net.http.*;\n\
-        class Status { public static void main(String[] a) throws Exception {\n\
-        var ask = HttpRequest.newBuilder(URI.create(a[0])).header(\"Authorization\", \"Bearer \" + a[1]);\n\
-        var body = HttpResponse.BodyHandlers.ofString();\n\
-        System.out.println(HttpClient.newHttpClient().send(ask.build(), body).statusCode()); } }";
-    let file = folder.path().join("Status.java");
-    std::fs::write(&file, code).unwrap();
-    let trust = format!("-Djavax.net.ssl.trustStore={store}");
-    let open = "-Djavax.net.ssl.trustStorePassword=changeit";
-    assert_eq!(run_ok("java", &[&trust, open, file.to_str().unwrap(), url, token], &[]), "200\n");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_grant_access_only_within_their_role_and_prefix() {
     let folder = TempDir::new().unwrap();
     let tokens = folder.path().join("tokens").display().to_string();
@@ -245,4 +199,58 @@ async fn a_prefix_token_sees_no_other_names_and_its_mixed_batch_is_denied() {
     let denied =
         ask_as(limited, "cache/mset", &["--data-binary", &format!("@{}", batch.display())]);
     assert!(denied.ends_with("403"), "{denied}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn go_and_node_clients_verify_the_node_certificate() {
+        let cluster = machines::start(1, &closed_plan("").lines).await;
+        let authority = cluster.dsctl(&["ca"]).await.expect(0).stdout.clone();
+        let token = secret().token(Right::Writer);
+        for mut demo in super::super::quick::client_demo_commands(&cluster.nodes[0].listen) {
+            let mut run = |token: &str, authority: &str| {
+                let output =
+                    demo.env("DSYNC_TOKEN", token).env("CA_PEM", authority).output().unwrap();
+                let said = [output.stdout, output.stderr].concat();
+                (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+            };
+            let (done, said) = run(token.expose(), &authority);
+            assert!(done && said.contains("hello ann"), "{said}");
+            let (done, said) = run(token.expose(), "");
+            assert!(!done && said.contains("certificate"), "without the CA: {said}");
+            let (done, said) = run("", &authority);
+            assert!(!done && said.contains("token"), "without the token: {said}");
+        }
+    }
+
+    /// Java is tested separately because it has its own trust stores.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn java_verifies_the_node_certificate() {
+        let cluster = start_closed_node("").await;
+        let folder = TempDir::new().unwrap();
+        let authority = folder.path().join("dsync.pem");
+        std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+        let address = cluster.nodes[0].listen.replace("127.0.0.1", "localhost");
+        let url = &format!("https://{address}/v1/lock/list");
+        let token = secret().token(Right::Writer);
+        let token = token.expose();
+        let store = folder.path().join("store").display().to_string();
+        let import = ["-importcert", "-noprompt", "-storepass", "changeit", "-keystore", &store];
+        run_ok("keytool", &[&import[..], &["-file", authority.to_str().unwrap()]].concat(), &[]);
+        let code = "import java.net.URI; import java.net.http.*;\n\
+        class Status { public static void main(String[] a) throws Exception {\n\
+        var ask = HttpRequest.newBuilder(URI.create(a[0])).header(\"Authorization\", \"Bearer \" + a[1]);\n\
+        var body = HttpResponse.BodyHandlers.ofString();\n\
+        System.out.println(HttpClient.newHttpClient().send(ask.build(), body).statusCode()); } }";
+        let file = folder.path().join("Status.java");
+        std::fs::write(&file, code).unwrap();
+        let trust = format!("-Djavax.net.ssl.trustStore={store}");
+        let open = "-Djavax.net.ssl.trustStorePassword=changeit";
+        assert_eq!(
+            run_ok("java", &[&trust, open, file.to_str().unwrap(), url, token], &[]),
+            "200\n"
+        );
+    }
 }

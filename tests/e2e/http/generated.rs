@@ -25,17 +25,21 @@ pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String 
     printed(command.env("PYTHONDONTWRITEBYTECODE", "1"))
 }
 
-#[tokio::test]
-async fn a_generated_client_takes_a_lock_works_a_queue_and_uses_the_cache() {
-    let dev = Dev::start();
-    let folder = tempfile::tempdir().unwrap();
-    let contract = ask(&dev.lock, "GET /v1/openapi.json", b"").await;
-    fs::write(folder.path().join("openapi.json"), contract.body).unwrap();
-    let generate =
-        "generate --path openapi.json --meta none --output-path client --fail-on-warning";
-    let generate: Vec<_> = generate.split(' ').map(OsStr::new).collect();
-    run(folder.path(), "openapi-python-client", &generate);
-    let script = root().join("tests/suites/openapi/generated_client.py");
-    let printed = run(folder.path(), "python", &[script.as_os_str(), OsStr::new(&dev.lock)]);
-    assert_eq!(printed, "locks\nqueues\ncache\n");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_generated_client_takes_a_lock_works_a_queue_and_uses_the_cache() {
+        let dev = Dev::start();
+        let folder = tempfile::tempdir().unwrap();
+        let contract = ask(&dev.lock, "GET /v1/openapi.json", b"").await;
+        fs::write(folder.path().join("openapi.json"), contract.body).unwrap();
+        let generate =
+            "generate --path openapi.json --meta none --output-path client --fail-on-warning";
+        let generate: Vec<_> = generate.split(' ').map(OsStr::new).collect();
+        run(folder.path(), "openapi-python-client", &generate);
+        let script = root().join("tests/suites/openapi/generated_client.py");
+        let printed = run(folder.path(), "python", &[script.as_os_str(), OsStr::new(&dev.lock)]);
+        assert_eq!(printed, "locks\nqueues\ncache\n");
+    }
 }

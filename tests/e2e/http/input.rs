@@ -95,58 +95,6 @@ async fn http_1_0_expect_continue_chunking_and_pipelining_are_supported() {
 }
 
 #[tokio::test]
-async fn too_much_header_or_body_data_and_too_many_clients_are_refused() {
-    let cluster = start_node("MAX_CLIENTS=3").await;
-    let address = &cluster.nodes[0].listen;
-    let head = |more: String| format!("POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\n{more}\r\n");
-    let many = "x: 1\r\n".repeat(101);
-    let long = format!("x: {}\r\n", "x".repeat(20_000));
-    for more in [many, long] {
-        let said = send_raw(address, head(more).as_bytes()).await;
-        assert!(said.starts_with("HTTP/1.1 431 "), "{said}");
-    }
-    let said = send_raw(address, head("Content-Length: 2000000\r\n".to_owned()).as_bytes()).await;
-    assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
-    let endless = head("Transfer-Encoding: chunked\r\n".to_owned())
-        + &format!("10000\r\n{}\r\n", "x".repeat(0x10000)).repeat(40);
-    let said = send_raw(address, endless.as_bytes()).await;
-    assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
-    // Most clients send the whole body before they read the response.
-    let mut patient = TcpStream::connect(address).await.unwrap();
-    let long = head("Content-Length: 20000000\r\n".to_owned()) + &"x".repeat(20_000_000);
-    patient.write_all(long.as_bytes()).await.unwrap();
-    let mut said = String::new();
-    patient.read_to_string(&mut said).await.unwrap();
-    assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
-    // Each connection takes a client slot. When none is left, the node answers with an error.
-    let mut all = Vec::new();
-    let refused = loop {
-        let mut one = Web::open(address).await;
-        one.send_request("GET /v1/openapi.json", &[], b"").await;
-        match one.read_response().await.unwrap() {
-            answer if answer.status == 200 => all.push(one),
-            answer => break answer,
-        }
-    };
-    assert_eq!(refused.header("retry-after"), "1");
-    assert_eq!(refused.header("content-type"), "application/problem+json");
-    assert_eq!(refused.expect(503)["outcome"], "none");
-    assert!(all.len() <= 3 && refused.text().contains("MAX_CLIENTS"), "{}", refused.text());
-    // The Python client fails over to another node for lock, cache and queue requests.
-    let dev = Dev::start();
-    let program = "import sys; from dsync_client import Client; c = Client(*sys.argv[1:])
-with c.lock('x'): c.cache.set('x', '1')
-c.queue('x').pop(wait=3); print('done')";
-    let mut python = std::process::Command::new("python3");
-    python.args(["-B", "-c", program, address, &dev.lock]);
-    python.env("PYTHONPATH", root().join("shared/python/src"));
-    let run = tokio::task::spawn_blocking(move || python.output().unwrap()).await.unwrap();
-    let said = String::from_utf8_lossy(&run.stderr);
-    assert!(run.stdout == b"done\n", "{said}");
-    drop(all);
-}
-
-#[tokio::test]
 async fn a_leading_blank_line_and_common_boolean_spellings_are_accepted() {
     let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
@@ -261,5 +209,59 @@ mod long {
         assert_eq!([first, silent, patient, second], [const { String::new() }; 4]);
         assert!(!body.contains("200 OK"), "{body}");
         ask(address, "POST /v1/lock/acquire/a", b"").await.expect(200);
+    }
+
+    #[tokio::test]
+    async fn too_much_header_or_body_data_and_too_many_clients_are_refused() {
+        let cluster = start_node("MAX_CLIENTS=3").await;
+        let address = &cluster.nodes[0].listen;
+        let head =
+            |more: String| format!("POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\n{more}\r\n");
+        let many = "x: 1\r\n".repeat(101);
+        let long = format!("x: {}\r\n", "x".repeat(20_000));
+        for more in [many, long] {
+            let said = send_raw(address, head(more).as_bytes()).await;
+            assert!(said.starts_with("HTTP/1.1 431 "), "{said}");
+        }
+        let said =
+            send_raw(address, head("Content-Length: 2000000\r\n".to_owned()).as_bytes()).await;
+        assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
+        let endless = head("Transfer-Encoding: chunked\r\n".to_owned())
+            + &format!("10000\r\n{}\r\n", "x".repeat(0x10000)).repeat(40);
+        let said = send_raw(address, endless.as_bytes()).await;
+        assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
+        // Most clients send the whole body before they read the response.
+        let mut patient = TcpStream::connect(address).await.unwrap();
+        let long = head("Content-Length: 20000000\r\n".to_owned()) + &"x".repeat(20_000_000);
+        patient.write_all(long.as_bytes()).await.unwrap();
+        let mut said = String::new();
+        patient.read_to_string(&mut said).await.unwrap();
+        assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
+        // Each connection takes a client slot. When none is left, the node answers with an error.
+        let mut all = Vec::new();
+        let refused = loop {
+            let mut one = Web::open(address).await;
+            one.send_request("GET /v1/openapi.json", &[], b"").await;
+            match one.read_response().await.unwrap() {
+                answer if answer.status == 200 => all.push(one),
+                answer => break answer,
+            }
+        };
+        assert_eq!(refused.header("retry-after"), "1");
+        assert_eq!(refused.header("content-type"), "application/problem+json");
+        assert_eq!(refused.expect(503)["outcome"], "none");
+        assert!(all.len() <= 3 && refused.text().contains("MAX_CLIENTS"), "{}", refused.text());
+        // The Python client fails over to another node for lock, cache and queue requests.
+        let dev = Dev::start();
+        let program = "import sys; from dsync_client import Client; c = Client(*sys.argv[1:])
+with c.lock('x'): c.cache.set('x', '1')
+c.queue('x').pop(wait=3); print('done')";
+        let mut python = std::process::Command::new("python3");
+        python.args(["-B", "-c", program, address, &dev.lock]);
+        python.env("PYTHONPATH", root().join("shared/python/src"));
+        let run = tokio::task::spawn_blocking(move || python.output().unwrap()).await.unwrap();
+        let said = String::from_utf8_lossy(&run.stderr);
+        assert!(run.stdout == b"done\n", "{said}");
+        drop(all);
     }
 }

@@ -46,24 +46,6 @@ async fn a_ticket_gets_its_full_lease_only_when_a_poll_reports_the_grant() {
     }
 }
 
-/// A proxy may keep the connection of a caller that has died.
-#[tokio::test]
-async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_renewed() {
-    let dev = Dev::start();
-    let node = &dev.lock;
-    // The first holder's lease ends while the poll is open, and between two renewals of the ticket.
-    // It must also last until the next request is queued, even if the test or the node stalls.
-    acquire_token(node, "a", "ttl=4300ms").await;
-    let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(202);
-    let session = ticket["session"].as_str().unwrap();
-    let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
-    assert!(held["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, "{held}");
-    assert!(first_holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS);
-    let renewed =
-        post(node, &format!("renew/a?ttl=1h&token={}", held["token"].as_str().unwrap())).await;
-    assert_eq!(renewed.expect(200)["expires_in_ms"], 3_600_000);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_at_another_node_keeps_its_position_in_the_wait_queue() {
     let mut cluster = Cluster::start(3).await;
@@ -317,5 +299,29 @@ async fn a_repeated_request_gets_its_earlier_grant_only_while_that_is_held() {
         assert_eq!(post_with_key(node, key, line).await.expect(200)["token"], token);
         post(node, &format!("release/a?token={token}")).await.expect(200);
         assert_eq!(post_with_key(node, key, line).await.expect(410)["code"], "session_expired");
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// A proxy may keep the connection of a caller that has died.
+    #[tokio::test]
+    async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_renewed() {
+        let dev = Dev::start();
+        let node = &dev.lock;
+        // The first holder's lease ends while the poll is open, and between two renewals of the ticket.
+        // It must also last until the next request is queued, even if the test or the node stalls.
+        acquire_token(node, "a", "ttl=4300ms").await;
+        let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(202);
+        let session = ticket["session"].as_str().unwrap();
+        let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
+        assert!(held["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, "{held}");
+        assert!(
+            first_holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS
+        );
+        let renewed =
+            post(node, &format!("renew/a?ttl=1h&token={}", held["token"].as_str().unwrap())).await;
+        assert_eq!(renewed.expect(200)["expires_in_ms"], 3_600_000);
     }
 }

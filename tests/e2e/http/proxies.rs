@@ -244,27 +244,6 @@ async fn proxied_waits_with_an_idempotency_key_survive_a_node_crash() {
 }
 
 #[tokio::test]
-async fn proxies_allow_a_long_wait_that_is_requested_in_the_body() {
-    let dev = Dev::start();
-    let nodes = ready_addresses(&dev).await;
-    ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
-    let edited = |kind, edits| BalancerPlan { edits, ..BalancerPlan::of(kind) };
-    let nginx = edited(Balancer::Nginx, &[("read_timeout 35s", "read_timeout 1s")]);
-    let haproxy = edited(Balancer::Haproxy, &[("timeout server 35s", "timeout server 1s")]);
-    let nginx = start_proxy(nginx, &nodes).await;
-    let haproxy = start_proxy(haproxy, &nodes).await;
-    let waits = async |proxy: &LoadBalancer, query: &str, body: &str| {
-        let line = format!("POST /v1/lock/acquire/x{query}");
-        ask(&proxy.address, &line, body.as_bytes()).await.expect(423);
-    };
-    tokio::join!(
-        waits(&nginx, "?field=token", r#"{"wait": "3s"}"#),
-        waits(&haproxy, "?field=token", r#"{"wait": "3s"}"#),
-        waits(&haproxy, "", r#"{"wait": "3s", "field": "token"}"#),
-    );
-}
-
-#[tokio::test]
 async fn nginx_keeps_serving_after_every_node_has_recently_failed() {
     let mut cluster = Cluster::start(3).await;
     let edits = &[("fail_timeout=5s", "fail_timeout=1h")];
@@ -302,5 +281,26 @@ mod long {
         }
         let proxy = start_proxy_for_closed_cluster(Balancer::HaproxyTcp, &cluster).await;
         dsctl::run(&proxy.address, &["lock", "acquire", "tcp"]).await.expect(0);
+    }
+
+    #[tokio::test]
+    async fn proxies_allow_a_long_wait_that_is_requested_in_the_body() {
+        let dev = Dev::start();
+        let nodes = ready_addresses(&dev).await;
+        ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
+        let edited = |kind, edits| BalancerPlan { edits, ..BalancerPlan::of(kind) };
+        let nginx = edited(Balancer::Nginx, &[("read_timeout 35s", "read_timeout 1s")]);
+        let haproxy = edited(Balancer::Haproxy, &[("timeout server 35s", "timeout server 1s")]);
+        let nginx = start_proxy(nginx, &nodes).await;
+        let haproxy = start_proxy(haproxy, &nodes).await;
+        let waits = async |proxy: &LoadBalancer, query: &str, body: &str| {
+            let line = format!("POST /v1/lock/acquire/x{query}");
+            ask(&proxy.address, &line, body.as_bytes()).await.expect(423);
+        };
+        tokio::join!(
+            waits(&nginx, "?field=token", r#"{"wait": "3s"}"#),
+            waits(&haproxy, "?field=token", r#"{"wait": "3s"}"#),
+            waits(&haproxy, "", r#"{"wait": "3s", "field": "token"}"#),
+        );
     }
 }

@@ -55,24 +55,6 @@ async fn every_sqs_action_works_with_boto3_on_raft() {
     check_boto3_actions(Store::Raft).await;
 }
 
-#[tokio::test]
-async fn sqs_enforces_token_roles_and_prefixes_like_http() {
-    let folder = TempDir::new().unwrap();
-    let file = |name| folder.path().join(name).display().to_string();
-    let make =
-        format!("token create web --role admin --prefix web- --file {} -o json", file("tokens"));
-    let web = dsctl::run("", &make.split(' ').collect::<Vec<_>>()).await.ok();
-    let plan = closed_plan(&format!("STORE=raft\nTOKENS_FILE={}", file("tokens")));
-    let cluster = Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..plan }).await;
-    fs::write(file("ca.pem"), &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
-    let mut command = pytest("https", &cluster, &["test_tokens.py"]);
-    command.env("AWS_CA_BUNDLE", file("ca.pem")).env("WEB_ADMIN", web["token"].as_str().unwrap());
-    for (name, right) in [("READER", Right::Reader), ("WRITER", Right::Writer)] {
-        command.env(name, secret().token(right).expose());
-    }
-    assert_succeeds(command).await;
-}
-
 const RECEIVE: [(&str, &str); 1] = [("X-Amz-Target", "AmazonSQS.ReceiveMessage")];
 
 #[tokio::test]
@@ -296,5 +278,27 @@ mod long {
     #[tokio::test]
     async fn celery_runs_every_task_despite_worker_and_node_crashes_on_raft() {
         check_celery_survives_crashes(Store::Raft).await;
+    }
+
+    #[tokio::test]
+    async fn sqs_enforces_token_roles_and_prefixes_like_http() {
+        let folder = TempDir::new().unwrap();
+        let file = |name| folder.path().join(name).display().to_string();
+        let make = format!(
+            "token create web --role admin --prefix web- --file {} -o json",
+            file("tokens")
+        );
+        let web = dsctl::run("", &make.split(' ').collect::<Vec<_>>()).await.ok();
+        let plan = closed_plan(&format!("STORE=raft\nTOKENS_FILE={}", file("tokens")));
+        let cluster = Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..plan }).await;
+        fs::write(file("ca.pem"), &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+        let mut command = pytest("https", &cluster, &["test_tokens.py"]);
+        command
+            .env("AWS_CA_BUNDLE", file("ca.pem"))
+            .env("WEB_ADMIN", web["token"].as_str().unwrap());
+        for (name, right) in [("READER", Right::Reader), ("WRITER", Right::Writer)] {
+            command.env(name, secret().token(right).expose());
+        }
+        assert_succeeds(command).await;
     }
 }

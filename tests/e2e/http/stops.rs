@@ -156,30 +156,6 @@ async fn a_stopping_cache_node_answers_every_request() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_fails_no_cache_write_of_the_python_client() {
-    let (mut cluster, nodes) = start_cluster(Role::Cache).await;
-    cluster.wait_for_convergence().await;
-    let folder = root().join("shared/python");
-    // The program ends with its stdin, so it does not outlive a test that fails.
-    let mut python = Command::new("python3")
-        .arg(folder.join("tests/steady_writer.py"))
-        .args(nodes.iter())
-        .env("PYTHONPATH", folder.join("src"))
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let first_line = BufReader::new(python.stdout.take().unwrap()).lines().next();
-    if first_line.is_some() {
-        restart_each_node(&mut cluster).await;
-    }
-    let output = python.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
 /// If a node closed a busy connection without notice, the next request might already be on its
 /// way, and its client could not tell whether it was executed.
 #[tokio::test]
@@ -202,4 +178,32 @@ async fn a_stopping_node_tells_busy_clients_that_their_connection_ends() {
         }
     }))
     .await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_rolling_restart_fails_no_cache_write_of_the_python_client() {
+        let (mut cluster, nodes) = start_cluster(Role::Cache).await;
+        cluster.wait_for_convergence().await;
+        let folder = root().join("shared/python");
+        // The program ends with its stdin, so it does not outlive a test that fails.
+        let mut python = Command::new("python3")
+            .arg(folder.join("tests/steady_writer.py"))
+            .args(nodes.iter())
+            .env("PYTHONPATH", folder.join("src"))
+            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let first_line = BufReader::new(python.stdout.take().unwrap()).lines().next();
+        if first_line.is_some() {
+            restart_each_node(&mut cluster).await;
+        }
+        let output = python.wait_with_output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
 }

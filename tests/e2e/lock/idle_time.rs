@@ -67,18 +67,6 @@ impl Lease {
 
 const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarting_a_single_idle_node_does_not_extend_leases() {
-    join_all(ROLES.map(async |role| {
-        let mut lease = Lease::begin(role, 1, LONG_LEASE_SECS).await;
-        lease.let_time_pass(IDLE_MS).await;
-        let left = lease.remaining_ms().await;
-        assert_eq!(lease.cluster.stop_all().await, [0]);
-        lease.restart_and_check_remaining(left).await;
-    }))
-    .await;
-}
-
 mod long {
     use super::*;
 
@@ -114,6 +102,18 @@ mod long {
                 lease.restart_and_check_remaining(left).await;
             },
         ))
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn restarting_a_single_idle_node_does_not_extend_leases() {
+        join_all(ROLES.map(async |role| {
+            let mut lease = Lease::begin(role, 1, LONG_LEASE_SECS).await;
+            lease.let_time_pass(IDLE_MS).await;
+            let left = lease.remaining_ms().await;
+            assert_eq!(lease.cluster.stop_all().await, [0]);
+            lease.restart_and_check_remaining(left).await;
+        }))
         .await;
     }
 }

@@ -19,26 +19,6 @@ async fn run_script_ok(cluster: &Cluster, text: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn releasing_an_expired_inner_level_keeps_the_outer_level() {
-    let cluster = Cluster::start(1).await;
-    let text = "t=$(dsctl lock acquire a --id X --ttl 1h -o token)
-        dsctl lock acquire a --id X --ttl 2s > /dev/null; levels a 1
-        dsctl lock release a --token $t > /dev/null || echo late $?
-        dsctl lock acquire a --owner stranger > /dev/null || echo stranger $?
-        dsctl lock release a --token $t > /dev/null; dsctl lock show a || echo free $?";
-    let (out, errors) = run_script_ok(&cluster, text).await;
-    assert_eq!(out, "late 73\nstranger 75\nfree 66\n");
-    assert!(errors.contains("one command's lease on the nested lock a has ended"), "{errors}");
-
-    let text = "dsctl lock run r -- bash -ec '
-        t=$(dsctl lock acquire r --ttl 2s -o token); levels r 1
-        dsctl lock renew r --token $t > /dev/null || echo renewal $?
-        dsctl lock release r --token $t > /dev/null || echo late $?
-        dsctl lock validate r --token $t > /dev/null; echo goes on'";
-    assert_eq!(run_script_ok(&cluster, text).await.0, "renewal 73\nlate 73\ngoes on\n");
-}
-
-#[tokio::test]
 async fn levels_are_released_in_any_order() {
     let cluster = Cluster::start(1).await;
     let text = r"left() { dsctl lock show $1 -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'; }
@@ -96,26 +76,6 @@ async fn two_waiters_with_one_id_are_granted_together() {
 }
 
 #[tokio::test]
-async fn a_waiting_conversion_keeps_its_lock_level_from_expiring() {
-    let cluster = Cluster::start(1).await;
-    let by_dsctl = "dsctl lock convert $lock --token $t --to exclusive --wait 60";
-    let by_http = r#"curl -fsS -XPOST "$DSCTL_ENDPOINTS/v1/lock/convert/$lock?token=$t&to=exclusive&wait=20s""#;
-    // The other shared holder keeps the lock for longer than the lease of the inner level.
-    let text = |lock: &str, convert: &str| {
-        format!(
-            "lock={lock}; dsctl lock acquire $lock -s --ttl 5s >&2
-            dsctl lock acquire $lock -s --id X --ttl 1h >&2
-            t=$(dsctl lock acquire $lock -s --id X --ttl 3s -o token); {convert} >&2
-            dsctl lock show $lock -o json | jq '.holders[0].count'"
-        )
-    };
-    let one = text("a", by_dsctl);
-    let other = text("b", by_http);
-    let (one, other) = tokio::join!(run_script_ok(&cluster, &one), run_script_ok(&cluster, &other));
-    assert_eq!((one.0.as_str(), other.0.as_str()), ("2\n", "2\n"));
-}
-
-#[tokio::test]
 async fn hold_at_least_keeps_the_lock_after_dsctl_exits_regardless_of_the_ttl() {
     let cluster = Cluster::start(1).await;
     // If `dsctl` itself waited for the hour, the script would time out.
@@ -127,4 +87,49 @@ async fn hold_at_least_keeps_the_lock_after_dsctl_exits_regardless_of_the_ttl() 
     let (out, errors) = run_script_ok(&cluster, text).await;
     assert_eq!(out, "1\nrefused 77\ninner 75\n");
     assert!(errors.contains("acquired the lock has ended: wait for"), "{errors}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn releasing_an_expired_inner_level_keeps_the_outer_level() {
+        let cluster = Cluster::start(1).await;
+        let text = "t=$(dsctl lock acquire a --id X --ttl 1h -o token)
+        dsctl lock acquire a --id X --ttl 2s > /dev/null; levels a 1
+        dsctl lock release a --token $t > /dev/null || echo late $?
+        dsctl lock acquire a --owner stranger > /dev/null || echo stranger $?
+        dsctl lock release a --token $t > /dev/null; dsctl lock show a || echo free $?";
+        let (out, errors) = run_script_ok(&cluster, text).await;
+        assert_eq!(out, "late 73\nstranger 75\nfree 66\n");
+        assert!(errors.contains("one command's lease on the nested lock a has ended"), "{errors}");
+
+        let text = "dsctl lock run r -- bash -ec '
+        t=$(dsctl lock acquire r --ttl 2s -o token); levels r 1
+        dsctl lock renew r --token $t > /dev/null || echo renewal $?
+        dsctl lock release r --token $t > /dev/null || echo late $?
+        dsctl lock validate r --token $t > /dev/null; echo goes on'";
+        assert_eq!(run_script_ok(&cluster, text).await.0, "renewal 73\nlate 73\ngoes on\n");
+    }
+
+    #[tokio::test]
+    async fn a_waiting_conversion_keeps_its_lock_level_from_expiring() {
+        let cluster = Cluster::start(1).await;
+        let by_dsctl = "dsctl lock convert $lock --token $t --to exclusive --wait 60";
+        let by_http = r#"curl -fsS -XPOST "$DSCTL_ENDPOINTS/v1/lock/convert/$lock?token=$t&to=exclusive&wait=20s""#;
+        // The other shared holder keeps the lock for longer than the lease of the inner level.
+        let text = |lock: &str, convert: &str| {
+            format!(
+                "lock={lock}; dsctl lock acquire $lock -s --ttl 5s >&2
+            dsctl lock acquire $lock -s --id X --ttl 1h >&2
+            t=$(dsctl lock acquire $lock -s --id X --ttl 3s -o token); {convert} >&2
+            dsctl lock show $lock -o json | jq '.holders[0].count'"
+            )
+        };
+        let one = text("a", by_dsctl);
+        let other = text("b", by_http);
+        let (one, other) =
+            tokio::join!(run_script_ok(&cluster, &one), run_script_ok(&cluster, &other));
+        assert_eq!((one.0.as_str(), other.0.as_str()), ("2\n", "2\n"));
+    }
 }

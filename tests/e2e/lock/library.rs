@@ -46,72 +46,6 @@ async fn reacquiring_after_dropping_a_guard_does_not_overtake_waiters() {
     }
 }
 
-/// Many tasks share one session and one of them waits for a long time, while the leader is
-/// restarted gracefully.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
-    const TASKS: u32 = 200;
-    let mut cluster = Cluster::start(3).await;
-    let open = async |name: &str| {
-        Session::open(&cluster.client(name), SessionOptions::new(name)).await.expect("it is opened")
-    };
-    let other = open("other").await;
-    let busy = open("busy").await;
-    let far = other.acquire("far", &Acquire::exclusive()).await.expect("it is free");
-    let waits = {
-        let busy = busy.clone();
-        let how = Acquire { owner: Some("waits".to_owned()), ..Acquire::exclusive() };
-        let how = how.wait(Duration::from_secs(600));
-        tokio::spawn(async move { busy.acquire("far", &how).await.map(drop) })
-    };
-    let stop = Arc::new(AtomicBool::new(false));
-    let tasks = (0..TASKS).map(|number| {
-        let busy = busy.clone();
-        let stop = Arc::clone(&stop);
-        tokio::spawn(async move {
-            let lock = format!("lock-{number}");
-            let owner = Some(format!("task-{number}"));
-            let how = Acquire { owner, ..Acquire::exclusive() };
-            let mut taken = 0_u32;
-            while !stop.load(Ordering::Relaxed) {
-                if let Ok(guard) = busy.acquire(&lock, &how).await {
-                    assert_eq!(guard.count(), 1, "{lock} was left held");
-                    taken += 1;
-                    // An unconfirmed release is retried in the background.
-                    drop(guard.release().await);
-                }
-            }
-            taken
-        })
-    });
-    let tasks: Vec<_> = tasks.collect();
-    for _ in 0..3 {
-        sleep(Duration::from_millis(1_500)).await;
-        let leader = cluster.wait_for_leader().await.at;
-        let node = cluster.node(leader);
-        node.signal(Signal::TERM);
-        node.exit_code(Duration::from_secs(20)).await;
-        node.spawn();
-    }
-    stop.store(true, Ordering::Relaxed);
-    let mut taken = 0;
-    for task in tasks {
-        taken += timeout(WORKER_TIMEOUT, task).await.expect("it ends").expect("it does not panic");
-    }
-    println!("{taken} locks taken");
-    assert!(taken > 200 && busy.is_valid(), "hardly any work was done: {taken}");
-    let client = cluster.client("after");
-    cluster
-        .wait_until("all but one lock to be free", async || {
-            let all = list(&client).await;
-            let held = all.iter().filter(|lock| !lock.holders.is_empty());
-            (held.count() == 1).then_some(())
-        })
-        .await;
-    far.release().await.expect("it had it");
-    waits.await.expect("it does not panic").expect("its turn has come");
-}
-
 #[tokio::test]
 async fn listing_returns_every_lock_with_the_prefix_across_pages() {
     let cluster = Cluster::start(1).await;
@@ -189,5 +123,74 @@ mod long {
         }
         let alive = sessions.iter().flatten().filter(|session| session.is_valid()).count();
         assert!(alive > 0, "no session lived on: nothing was tested");
+    }
+
+    /// Many tasks share one session and one of them waits for a long time, while the leader is
+    /// restarted gracefully.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
+        const TASKS: u32 = 200;
+        let mut cluster = Cluster::start(3).await;
+        let open = async |name: &str| {
+            Session::open(&cluster.client(name), SessionOptions::new(name))
+                .await
+                .expect("it is opened")
+        };
+        let other = open("other").await;
+        let busy = open("busy").await;
+        let far = other.acquire("far", &Acquire::exclusive()).await.expect("it is free");
+        let waits = {
+            let busy = busy.clone();
+            let how = Acquire { owner: Some("waits".to_owned()), ..Acquire::exclusive() };
+            let how = how.wait(Duration::from_secs(600));
+            tokio::spawn(async move { busy.acquire("far", &how).await.map(drop) })
+        };
+        let stop = Arc::new(AtomicBool::new(false));
+        let tasks = (0..TASKS).map(|number| {
+            let busy = busy.clone();
+            let stop = Arc::clone(&stop);
+            tokio::spawn(async move {
+                let lock = format!("lock-{number}");
+                let owner = Some(format!("task-{number}"));
+                let how = Acquire { owner, ..Acquire::exclusive() };
+                let mut taken = 0_u32;
+                while !stop.load(Ordering::Relaxed) {
+                    if let Ok(guard) = busy.acquire(&lock, &how).await {
+                        assert_eq!(guard.count(), 1, "{lock} was left held");
+                        taken += 1;
+                        // An unconfirmed release is retried in the background.
+                        drop(guard.release().await);
+                    }
+                }
+                taken
+            })
+        });
+        let tasks: Vec<_> = tasks.collect();
+        for _ in 0..3 {
+            sleep(Duration::from_millis(1_500)).await;
+            let leader = cluster.wait_for_leader().await.at;
+            let node = cluster.node(leader);
+            node.signal(Signal::TERM);
+            node.exit_code(Duration::from_secs(20)).await;
+            node.spawn();
+        }
+        stop.store(true, Ordering::Relaxed);
+        let mut taken = 0;
+        for task in tasks {
+            taken +=
+                timeout(WORKER_TIMEOUT, task).await.expect("it ends").expect("it does not panic");
+        }
+        println!("{taken} locks taken");
+        assert!(taken > 200 && busy.is_valid(), "hardly any work was done: {taken}");
+        let client = cluster.client("after");
+        cluster
+            .wait_until("all but one lock to be free", async || {
+                let all = list(&client).await;
+                let held = all.iter().filter(|lock| !lock.holders.is_empty());
+                (held.count() == 1).then_some(())
+            })
+            .await;
+        far.release().await.expect("it had it");
+        waits.await.expect("it does not panic").expect("its turn has come");
     }
 }

@@ -83,34 +83,6 @@ async fn an_invalid_note_or_max_hold_is_refused_without_taking_the_lock() {
 }
 
 #[tokio::test]
-async fn a_hung_command_is_stopped_before_max_hold_expires() {
-    let cluster = Cluster::start(1).await;
-    // On SIGTERM, the command checks that it still holds the lock, and then keeps running.
-    let script = "trap 'dsctl lock validate a --token $DSYNC_LOCK_TOKEN -o json' TERM; \
-                  while :; do sleep 0.1; done";
-    let script =
-        script.replace("dsctl", dsync_harness::process::binaries::dsctl().to_str().unwrap());
-    let run = ["lock", "run", "a", "--ttl", "1h", "--max-hold", "6s", "--", "sh", "-c", &script];
-    let run = cluster.dsctl(&run).await;
-    run.expect(80);
-    assert!(run.stderr.contains("--max-hold") && run.stdout.contains("LockValidation"), "{run}");
-    let kept = cluster.dsctl(&["lock", "acquire", "b", "--keepalive", "--max-hold", "1s"]).await;
-    assert!(kept.expect(80).stderr.contains("--max-hold"), "{kept}");
-}
-
-#[tokio::test]
-async fn a_command_that_reenters_a_lock_stops_at_the_earlier_max_hold() {
-    let cluster = Cluster::start(1).await;
-    for (lock, outer, inner) in [("a", "1h", "2s"), ("b", "4s", "1h")] {
-        let common = [lock, "--id", "i", "--ttl", "1h", "--max-hold"];
-        cluster.dsctl(&[&["lock", "acquire"], &common[..], &[outer]].concat()).await.expect(0);
-        let hangs = [inner, "--", "sh", "-c", "trap '' TERM; sleep 600"];
-        let run = cluster.dsctl(&[&["lock", "run"], &common[..], &hangs].concat()).await;
-        assert!(run.expect(80).stderr.contains("--max-hold"), "{run}");
-    }
-}
-
-#[tokio::test]
 async fn a_renewal_never_extends_a_lease_beyond_max_hold() {
     let cluster = Cluster::start(1).await;
     let held =
@@ -121,21 +93,6 @@ async fn a_renewal_never_extends_a_lease_beyond_max_hold() {
     }
     request_expecting_status(&cluster, "POST /v1/lock/acquire/b?ttl=1h&max_hold=1s", 200).await;
     request_expecting_status(&cluster, "POST /v1/lock/acquire/b?wait=20s", 200).await;
-}
-
-#[tokio::test]
-async fn a_guard_expires_at_max_hold_even_if_no_node_responds() {
-    let mut cluster = Cluster::start(1).await;
-    let session = open_session(&cluster, "hung").await;
-    let how = Acquire::exclusive().max_hold(Duration::from_secs(4));
-    let guard = session.acquire("a", &how.owner("task")).await.unwrap();
-    let entered = session.acquire("a", &Acquire::exclusive().owner("task")).await.unwrap();
-    cluster.node(0).signal(Signal::STOP);
-    for guard in [&guard, &entered] {
-        assert_eq!(timeout(WAIT_TIMEOUT, guard.lost()).await, Ok(Loss::Taken));
-        assert!(!guard.is_valid() && session.is_valid());
-    }
-    cluster.node(0).signal(Signal::CONT);
 }
 
 #[tokio::test]
@@ -206,5 +163,53 @@ mod long {
         next.release().await.unwrap();
         let later = tokio::task::spawn_blocking(|| silent.join().unwrap()).await.unwrap();
         assert!(later > token, "it has taken a grant that was cancelled for its own");
+    }
+
+    #[tokio::test]
+    async fn a_hung_command_is_stopped_before_max_hold_expires() {
+        let cluster = Cluster::start(1).await;
+        // On SIGTERM, the command checks that it still holds the lock, and then keeps running.
+        let script = "trap 'dsctl lock validate a --token $DSYNC_LOCK_TOKEN -o json' TERM; \
+                  while :; do sleep 0.1; done";
+        let script =
+            script.replace("dsctl", dsync_harness::process::binaries::dsctl().to_str().unwrap());
+        let run =
+            ["lock", "run", "a", "--ttl", "1h", "--max-hold", "6s", "--", "sh", "-c", &script];
+        let run = cluster.dsctl(&run).await;
+        run.expect(80);
+        assert!(
+            run.stderr.contains("--max-hold") && run.stdout.contains("LockValidation"),
+            "{run}"
+        );
+        let kept =
+            cluster.dsctl(&["lock", "acquire", "b", "--keepalive", "--max-hold", "1s"]).await;
+        assert!(kept.expect(80).stderr.contains("--max-hold"), "{kept}");
+    }
+
+    #[tokio::test]
+    async fn a_command_that_reenters_a_lock_stops_at_the_earlier_max_hold() {
+        let cluster = Cluster::start(1).await;
+        for (lock, outer, inner) in [("a", "1h", "2s"), ("b", "4s", "1h")] {
+            let common = [lock, "--id", "i", "--ttl", "1h", "--max-hold"];
+            cluster.dsctl(&[&["lock", "acquire"], &common[..], &[outer]].concat()).await.expect(0);
+            let hangs = [inner, "--", "sh", "-c", "trap '' TERM; sleep 600"];
+            let run = cluster.dsctl(&[&["lock", "run"], &common[..], &hangs].concat()).await;
+            assert!(run.expect(80).stderr.contains("--max-hold"), "{run}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_guard_expires_at_max_hold_even_if_no_node_responds() {
+        let mut cluster = Cluster::start(1).await;
+        let session = open_session(&cluster, "hung").await;
+        let how = Acquire::exclusive().max_hold(Duration::from_secs(4));
+        let guard = session.acquire("a", &how.owner("task")).await.unwrap();
+        let entered = session.acquire("a", &Acquire::exclusive().owner("task")).await.unwrap();
+        cluster.node(0).signal(Signal::STOP);
+        for guard in [&guard, &entered] {
+            assert_eq!(timeout(WAIT_TIMEOUT, guard.lost()).await, Ok(Loss::Taken));
+            assert!(!guard.is_valid() && session.is_valid());
+        }
+        cluster.node(0).signal(Signal::CONT);
     }
 }

@@ -170,22 +170,6 @@ async fn a_suspended_dsctl_loses_the_lock_and_its_child_is_stopped() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_the_child_is_stopped_before_the_next_grant() {
-    let mut cluster = Cluster::start(3).await;
-    let file = cluster.folder().join("pid");
-    let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = start_lock_run(&cluster, &["--ttl", "3s"], &child);
-    let pid = wait_for_child_pid(&cluster, &file).await;
-    cluster.kill_all();
-    assert_eq!(run.code().await, 80);
-    assert!(!is_alive(pid), "the child outlived the lock");
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let next = ["lock", "acquire", "a", "--owner", "next", "--wait", "60s", "-o", "json"];
-    cluster.dsctl(&next).await.ok();
-}
-
-#[tokio::test]
 async fn a_force_release_stops_the_child_before_the_next_grant() {
     let lines = "LOCK_DELAY_MS=3000\n".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
@@ -268,5 +252,21 @@ mod long {
         wait_for_child_pid(&cluster, &file).await;
         send(run.id(), Signal::TSTP);
         assert_eq!(run.code().await, 7);
+    }
+
+    #[tokio::test]
+    async fn without_a_quorum_the_child_is_stopped_before_the_next_grant() {
+        let mut cluster = Cluster::start(3).await;
+        let file = cluster.folder().join("pid");
+        let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
+        let mut run = start_lock_run(&cluster, &["--ttl", "3s"], &child);
+        let pid = wait_for_child_pid(&cluster, &file).await;
+        cluster.kill_all();
+        assert_eq!(run.code().await, 80);
+        assert!(!is_alive(pid), "the child outlived the lock");
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let next = ["lock", "acquire", "a", "--owner", "next", "--wait", "60s", "-o", "json"];
+        cluster.dsctl(&next).await.ok();
     }
 }

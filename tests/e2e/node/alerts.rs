@@ -70,28 +70,6 @@ fn run_redis_command(redis: &Redis, words: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_cache_without_a_majority_raises_an_alert() {
-    let mut cluster =
-        Cluster::start_plan(Plan { role: Some(Role::Cache), ..Plan::default() }).await;
-    for (is_broken, serving) in [(false, 1.0), (true, 0.0)] {
-        if is_broken {
-            cluster.node(1).kill();
-            cluster.node(2).kill();
-        }
-        let first = &cluster.nodes[0];
-        let has_settled = async || {
-            ((metric(first, "dsync_cache_serving").await - serving).abs() < 0.5).then_some(())
-        };
-        cluster.wait_until("the metric to follow", has_settled).await;
-        let mut watch = Watch::default();
-        for _ in 0..3 {
-            watch.scrape(&[first]).await;
-        }
-        assert_eq!(watch.alerts().contains("DsyncCacheServesNothing"), is_broken);
-    }
-}
-
-#[tokio::test]
 async fn strangers_that_keep_using_a_foreign_protocol_raise_an_alert() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
@@ -140,50 +118,6 @@ async fn a_backlog_that_fills_memory_raises_an_alert() {
     assert_alerts(&watch, &["DsyncMemoryNearlyFull"]);
 }
 
-/// Uses simulated disks, whose syncs can be delayed on demand.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_or_hung_disk_raises_an_alert() {
-    let disks = [SimFs::new(), SimFs::new(), SimFs::new()];
-    let given = disks.iter().map(|disk| -> Arc<dyn Fs> { Arc::new(disk.clone()) }).collect();
-    let local = Local::start_on(Role::Lock, EngineOptions::default(), given).await;
-    let slow = (local.leader().await + 1) % 3;
-    let mut watch = Watch::default();
-    let look = |watch: &mut Watch| {
-        let pages =
-            (0..3).map(|at| ((format!("node-{at}"), "lock".to_owned()), Some(local.metrics(at))));
-        watch.add(pages.collect());
-    };
-    let write = async || {
-        for number in 0..5 {
-            let name = format!("slow-{number}");
-            let endpoints = local.endpoints();
-            let take = ["lock", "acquire", &name, "--ttl", "1h"];
-            dsctl::run(&endpoints, &take).await.expect(0);
-            let release = ["lock", "release", &name, "--owner", "tester@bench"];
-            dsctl::run(&endpoints, &release).await.expect(0);
-        }
-        local.wait_for_convergence().await;
-    };
-    look(&mut watch);
-    look(&mut watch);
-    write().await;
-    look(&mut watch);
-    assert_alerts(&watch, &NONE);
-    disks[slow].set_sync_delay(Duration::from_millis(150));
-    write().await;
-    look(&mut watch);
-    assert_alerts(&watch, &["DsyncSlowDisk"]);
-
-    // A sync that does not end adds nothing to the histogram.
-    disks[slow].set_sync_delay(Duration::from_secs(8));
-    dsctl::run(&local.endpoints(), &["lock", "acquire", "hung"]).await.expect(0);
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    let mut watch = Watch::default();
-    (0..3).for_each(|_| look(&mut watch));
-    assert_alerts(&watch, &["DsyncSlowDisk"]);
-    disks[slow].set_sync_delay(Duration::ZERO);
-}
-
 /// These faults would take minutes or days to develop, so the metrics are synthetic. The doctor's
 /// tests check that real nodes export these series.
 #[test]
@@ -217,56 +151,6 @@ fn work_that_stays_stuck_and_dwindling_resources_raise_alerts() {
             "DsyncRefusesClients"
         ]
     );
-}
-
-#[tokio::test]
-async fn a_node_reports_its_process_disk_connections_and_last_backup() {
-    let cluster = machines::start(1, "MAX_MEMORY_BYTES=512MiB").await;
-    let node = &cluster.nodes[0];
-    assert!(!http_get(&node.metrics, "/metrics").await.contains("\ndsync_last_backup"));
-    cluster.dsctl(&["backup", cluster.folder().join("saved").to_str().unwrap()]).await.expect(0);
-    let page = http_get(&node.metrics, "/metrics").await;
-    let series =
-        |name: &str| page.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
-    let value = |name| series(name)[0].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-    let started = value("process_start_time_seconds");
-    let saved = value("dsync_last_backup");
-    assert!((started..started + 600).contains(&saved), "{page}");
-    assert_eq!([series("process_resident").len(), series("dsync_last_backup").len()], [1, 3]);
-    assert!((1 << 20..512 << 20).contains(&value("process_resident")), "{page}");
-    assert!(value("dsync_disk_free") <= value("dsync_disk_size"), "{page}");
-
-    // The real faults would take days or fill this machine, so the test replaces values on the
-    // metrics page instead.
-    let watch_with = |values: &[(&str, &str)]| {
-        let edit = |line: &str| match values.iter().find(|(name, _)| line.starts_with(name)) {
-            Some((_, value)) => format!("{} {value}\n", line.rsplit_once(' ').unwrap().0),
-            None => format!("{line}\n"),
-        };
-        // promtool adds a role label of its own.
-        let lines =
-            page.lines().filter(|line| !line.contains("role=") || line.contains("role=\"lock\""));
-        let page: String = lines.map(edit).collect();
-        let page = page
-            .replace("role=\"lock\",", "")
-            .replace(",role=\"lock\"", "")
-            .replace("role=\"lock\"", "");
-        let mut watch = Watch::default();
-        for _ in 0..3 {
-            watch.add([(("m1".to_owned(), "lock".to_owned()), Some(page.clone()))].into());
-        }
-        watch
-    };
-    assert_alerts(&watch_with(&[]), &NONE);
-    let faults = [
-        ("dsync_disk_free_bytes", "1000"),
-        ("dsync_connections{", "4000"),
-        ("process_resident_memory_bytes", "600000000"),
-        ("dsync_last_backup", "-200000"),
-    ];
-    let expected =
-        ["DsyncDiskNearlyFull", "DsyncTooManyClients", "DsyncOverMemoryBudget", "DsyncBackupIsOld"];
-    assert_alerts(&watch_with(&faults), &expected);
 }
 
 mod long {
@@ -410,5 +294,129 @@ mod long {
             look(&mut watch, &queue).await;
         }
         assert_alerts(&watch, &["DsyncRedisDown"]);
+    }
+
+    #[tokio::test]
+    async fn a_cache_without_a_majority_raises_an_alert() {
+        let mut cluster =
+            Cluster::start_plan(Plan { role: Some(Role::Cache), ..Plan::default() }).await;
+        for (is_broken, serving) in [(false, 1.0), (true, 0.0)] {
+            if is_broken {
+                cluster.node(1).kill();
+                cluster.node(2).kill();
+            }
+            let first = &cluster.nodes[0];
+            let has_settled = async || {
+                ((metric(first, "dsync_cache_serving").await - serving).abs() < 0.5).then_some(())
+            };
+            cluster.wait_until("the metric to follow", has_settled).await;
+            let mut watch = Watch::default();
+            for _ in 0..3 {
+                watch.scrape(&[first]).await;
+            }
+            assert_eq!(watch.alerts().contains("DsyncCacheServesNothing"), is_broken);
+        }
+    }
+
+    /// Uses simulated disks, whose syncs can be delayed on demand.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_slow_or_hung_disk_raises_an_alert() {
+        let disks = [SimFs::new(), SimFs::new(), SimFs::new()];
+        let given = disks.iter().map(|disk| -> Arc<dyn Fs> { Arc::new(disk.clone()) }).collect();
+        let local = Local::start_on(Role::Lock, EngineOptions::default(), given).await;
+        let slow = (local.leader().await + 1) % 3;
+        let mut watch = Watch::default();
+        let look = |watch: &mut Watch| {
+            let pages = (0..3)
+                .map(|at| ((format!("node-{at}"), "lock".to_owned()), Some(local.metrics(at))));
+            watch.add(pages.collect());
+        };
+        let write = async || {
+            for number in 0..5 {
+                let name = format!("slow-{number}");
+                let endpoints = local.endpoints();
+                let take = ["lock", "acquire", &name, "--ttl", "1h"];
+                dsctl::run(&endpoints, &take).await.expect(0);
+                let release = ["lock", "release", &name, "--owner", "tester@bench"];
+                dsctl::run(&endpoints, &release).await.expect(0);
+            }
+            local.wait_for_convergence().await;
+        };
+        look(&mut watch);
+        look(&mut watch);
+        write().await;
+        look(&mut watch);
+        assert_alerts(&watch, &NONE);
+        disks[slow].set_sync_delay(Duration::from_millis(150));
+        write().await;
+        look(&mut watch);
+        assert_alerts(&watch, &["DsyncSlowDisk"]);
+
+        // A sync that does not end adds nothing to the histogram.
+        disks[slow].set_sync_delay(Duration::from_secs(8));
+        dsctl::run(&local.endpoints(), &["lock", "acquire", "hung"]).await.expect(0);
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        let mut watch = Watch::default();
+        (0..3).for_each(|_| look(&mut watch));
+        assert_alerts(&watch, &["DsyncSlowDisk"]);
+        disks[slow].set_sync_delay(Duration::ZERO);
+    }
+
+    #[tokio::test]
+    async fn a_node_reports_its_process_disk_connections_and_last_backup() {
+        let cluster = machines::start(1, "MAX_MEMORY_BYTES=512MiB").await;
+        let node = &cluster.nodes[0];
+        assert!(!http_get(&node.metrics, "/metrics").await.contains("\ndsync_last_backup"));
+        cluster
+            .dsctl(&["backup", cluster.folder().join("saved").to_str().unwrap()])
+            .await
+            .expect(0);
+        let page = http_get(&node.metrics, "/metrics").await;
+        let series =
+            |name: &str| page.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
+        let value = |name| series(name)[0].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+        let started = value("process_start_time_seconds");
+        let saved = value("dsync_last_backup");
+        assert!((started..started + 600).contains(&saved), "{page}");
+        assert_eq!([series("process_resident").len(), series("dsync_last_backup").len()], [1, 3]);
+        assert!((1 << 20..512 << 20).contains(&value("process_resident")), "{page}");
+        assert!(value("dsync_disk_free") <= value("dsync_disk_size"), "{page}");
+
+        // The real faults would take days or fill this machine, so the test replaces values on the
+        // metrics page instead.
+        let watch_with = |values: &[(&str, &str)]| {
+            let edit = |line: &str| match values.iter().find(|(name, _)| line.starts_with(name)) {
+                Some((_, value)) => format!("{} {value}\n", line.rsplit_once(' ').unwrap().0),
+                None => format!("{line}\n"),
+            };
+            // promtool adds a role label of its own.
+            let lines = page
+                .lines()
+                .filter(|line| !line.contains("role=") || line.contains("role=\"lock\""));
+            let page: String = lines.map(edit).collect();
+            let page = page
+                .replace("role=\"lock\",", "")
+                .replace(",role=\"lock\"", "")
+                .replace("role=\"lock\"", "");
+            let mut watch = Watch::default();
+            for _ in 0..3 {
+                watch.add([(("m1".to_owned(), "lock".to_owned()), Some(page.clone()))].into());
+            }
+            watch
+        };
+        assert_alerts(&watch_with(&[]), &NONE);
+        let faults = [
+            ("dsync_disk_free_bytes", "1000"),
+            ("dsync_connections{", "4000"),
+            ("process_resident_memory_bytes", "600000000"),
+            ("dsync_last_backup", "-200000"),
+        ];
+        let expected = [
+            "DsyncDiskNearlyFull",
+            "DsyncTooManyClients",
+            "DsyncOverMemoryBudget",
+            "DsyncBackupIsOld",
+        ];
+        assert_alerts(&watch_with(&faults), &expected);
     }
 }

@@ -49,120 +49,6 @@ async fn change_members_of_one_role(cluster: &Cluster, role: Role, request: Memb
     cluster.wait_until("the change to begin", begins).await;
 }
 
-#[tokio::test]
-async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
-    let mut cluster = machines::prepare(4, 3, "");
-    let mut newcomer = cluster.nodes.pop().unwrap();
-    machines::start_and_initialize(&mut cluster).await;
-    newcomer.spawn();
-    change_members_of_one_role(
-        &cluster,
-        Role::Lock,
-        MemberRequest::Add(vec![newcomer.listen.clone()]),
-    )
-    .await;
-    let votes = async || {
-        let all = cluster.dsctl(&["cluster", "members", "--role", "lock", "-o", "json"]).await.ok();
-        (all["items"][3]["state"] == "voter").then_some(())
-    };
-    cluster.wait_until("it to vote", votes).await;
-    let endpoints = format!("{},{}", newcomer.listen, cluster.endpoints());
-    dsctl::run(&endpoints, &["cache", "set", "k", "v", "--timeout", "20s"]).await.expect(0);
-
-    let partial = cluster.dsctl(&["raft", "transfer", "m4", "--timeout", "20s"]).await;
-    assert!(partial.stderr.contains("part of the request was carried out"), "{}", partial.stderr);
-
-    cluster.dsctl(&["cluster", "remove", "m3", "m4", "--timeout", "60s"]).await.expect(0);
-    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
-}
-
-#[tokio::test]
-async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
-    let mut cluster = machines::start(3, "").await;
-    let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
-    cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
-    change_members_of_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()]))
-        .await;
-    let is_told = async || {
-        let found = Diagnosis::of(&cluster.endpoints()).await;
-        let is_of_m3 =
-            |one: &_| ["DS-RAFT-016", "m3"].iter().all(|it| format!("{one:?}").contains(it));
-        found.findings().iter().any(is_of_m3).then_some(())
-    };
-    cluster.wait_until("the doctor to tell", is_told).await;
-    assert!(cluster.node(2).is_running());
-    put(&cluster, "a").await;
-
-    cluster.dsctl(&remove).await.expect(0);
-    assert_eq!(cluster.node(2).exit_code(ENDS_WITHIN).await, 77);
-    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
-}
-
-#[tokio::test]
-async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
-    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
-    let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
-    cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
-    put(&cluster, "a").await;
-    cluster.stop_all().await;
-    cluster.nodes[1..].iter_mut().for_each(Node::wipe);
-    let data = cluster.nodes[0].data_dir.display().to_string();
-    let folder = cluster.folder().to_owned();
-    let file = |role: Role| folder.join(format!("{role}.snap")).display().to_string();
-    let whole =
-        dsctl::run("", &["raft", "snapshot", "save", "--from", &data, &file(Role::Lock)]).await;
-    assert!(whole.expect(65).stderr.contains("each of its folders"), "{whole}");
-    let steps = procedure_commands(MAJORITY_OF_ALL).replace("/var/lib/dsync/node", &data);
-    run_shell_commands(&folder, "", &steps.replace("systemctl", "true"));
-    machines::start_and_initialize(&mut cluster).await;
-    for role in Role::ALL {
-        cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);
-    }
-    assert_eq!(has(&cluster, "a").await, [true; 3]);
-    assert_eq!(accepts_token(&cluster.nodes[2], &token).await, Some(true));
-}
-
-#[tokio::test]
-async fn only_jobs_are_in_redis_when_it_is_configured() {
-    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
-    let mut cluster = machines::prepare(4, 3, &lines);
-    let newcomer = cluster.nodes.pop().unwrap();
-    machines::start_and_initialize(&mut cluster).await;
-    put(&cluster, "a").await;
-    let keys: u64 = redis::cmd("DBSIZE").query(&mut redis.connection()).unwrap();
-    assert!(keys > 0);
-    cluster.dsctl(&["raft", "leader", "--role", "queue"]).await.expect(76);
-    cluster.dsctl(&["raft", "leader", "--role", "cache"]).await.expect(0);
-
-    cluster.nodes.push(newcomer);
-    cluster.spawn_all().await;
-    cluster.nodes[3].wait_until_logged("dsctl cluster add").await;
-    cluster.dsctl(&["cluster", "add", "m4", "--timeout", "60s"]).await.expect(0);
-    cluster.dsctl(&["cluster", "remove", "m1", "--timeout", "60s"]).await.expect(0);
-    assert_eq!(cluster.node(0).exit_code(ENDS_WITHIN).await, 77);
-    assert_eq!(has(&cluster, "a").await, [true; 3]);
-}
-
-#[tokio::test]
-async fn all_role_and_single_role_nodes_refuse_each_others_data_directory() {
-    let mut one = Cluster::start(1).await;
-    let mut all = machines::start(1, "").await;
-    for cluster in [&mut one, &mut all] {
-        cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
-        cluster.stop_all().await;
-        let node = cluster.node(0);
-        node.has_all_roles ^= true;
-        node.spawn();
-        assert_eq!(node.exit_code(ENDS_WITHIN).await, 78, "{}", node.tail(20));
-        assert!(node.tail(5).contains("DATA_DIR"), "{}", node.tail(20));
-        node.has_all_roles ^= true;
-        node.spawn();
-        wait_until_all_roles_serve(cluster).await;
-        cluster.dsctl(&["lock", "show", "kept"]).await.expect(0);
-    }
-}
-
 /// Uses two single-role clusters that do not know each other.
 #[tokio::test]
 async fn clients_try_the_next_endpoint_if_a_node_cannot_reach_the_role() {
@@ -191,43 +77,6 @@ fn cpu_of_threads(node: &Node, name: &str) -> u64 {
         fields.split(' ').skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
     });
     ticks.sum()
-}
-
-#[tokio::test]
-async fn clients_are_served_by_the_thread_of_their_role() {
-    let cluster = machines::start(1, "").await;
-    for role in Role::ALL.map(Role::as_str) {
-        let used = || ["dsd", role].map(|name| cpu_of_threads(&cluster.nodes[0], name));
-        let before = used();
-        cluster.dsctl(&["bench", role, "--duration", "1s"]).await.expect(0);
-        let [main, own] = [0, 1].map(|at| used()[at] - before[at]);
-        assert!(main <= own / 4 + 2, "{role}: {main} ticks on the main thread, {own} on its own");
-    }
-}
-
-#[tokio::test]
-async fn many_producers_do_not_load_the_thread_that_accepts_connections() {
-    let cluster = machines::start(1, "").await;
-    let node = &cluster.nodes[0];
-    let mut producers = Vec::new();
-    // The first 128 connections move to the queue thread, and the rest to the overflow thread.
-    for _ in 0..160 {
-        let mut producer = web::Web::open(&node.listen).await;
-        producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
-        assert!(producer.read_response().await.unwrap().status < 300);
-        producers.push(producer);
-    }
-    let used = || ["dsd", "overflow"].map(|name| cpu_of_threads(node, name));
-    let before = used();
-    let push = async |producer: &mut web::Web| {
-        for _ in 0..150 {
-            producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
-            assert!(producer.read_response().await.unwrap().status < 300);
-        }
-    };
-    futures::future::join_all(producers[128..].iter_mut().map(push)).await;
-    let [main, overflow] = [0, 1].map(|at| used()[at] - before[at]);
-    assert!(main <= overflow / 2 + 2, "{main} ticks on the main thread, {overflow} on the other");
 }
 
 #[tokio::test]
@@ -385,5 +234,171 @@ mod long {
         cluster.nodes[0].wait_until_logged(dsync::dial::MIXED).await;
         let init = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
         assert!(init.code != 0 && init.stderr.contains(dsync::dial::MIXED), "{init}");
+    }
+
+    #[tokio::test]
+    async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
+        let mut cluster = machines::prepare(4, 3, "");
+        let mut newcomer = cluster.nodes.pop().unwrap();
+        machines::start_and_initialize(&mut cluster).await;
+        newcomer.spawn();
+        change_members_of_one_role(
+            &cluster,
+            Role::Lock,
+            MemberRequest::Add(vec![newcomer.listen.clone()]),
+        )
+        .await;
+        let votes = async || {
+            let all =
+                cluster.dsctl(&["cluster", "members", "--role", "lock", "-o", "json"]).await.ok();
+            (all["items"][3]["state"] == "voter").then_some(())
+        };
+        cluster.wait_until("it to vote", votes).await;
+        let endpoints = format!("{},{}", newcomer.listen, cluster.endpoints());
+        dsctl::run(&endpoints, &["cache", "set", "k", "v", "--timeout", "20s"]).await.expect(0);
+
+        let partial = cluster.dsctl(&["raft", "transfer", "m4", "--timeout", "20s"]).await;
+        assert!(
+            partial.stderr.contains("part of the request was carried out"),
+            "{}",
+            partial.stderr
+        );
+
+        cluster.dsctl(&["cluster", "remove", "m3", "m4", "--timeout", "60s"]).await.expect(0);
+        assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
+    }
+
+    #[tokio::test]
+    async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
+        let mut cluster = machines::start(3, "").await;
+        let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
+        cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
+        change_members_of_one_role(
+            &cluster,
+            Role::Queue,
+            MemberRequest::Remove(vec!["m3".to_owned()]),
+        )
+        .await;
+        let is_told = async || {
+            let found = Diagnosis::of(&cluster.endpoints()).await;
+            let is_of_m3 =
+                |one: &_| ["DS-RAFT-016", "m3"].iter().all(|it| format!("{one:?}").contains(it));
+            found.findings().iter().any(is_of_m3).then_some(())
+        };
+        cluster.wait_until("the doctor to tell", is_told).await;
+        assert!(cluster.node(2).is_running());
+        put(&cluster, "a").await;
+
+        cluster.dsctl(&remove).await.expect(0);
+        assert_eq!(cluster.node(2).exit_code(ENDS_WITHIN).await, 77);
+        assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
+    }
+
+    #[tokio::test]
+    async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
+        let mut cluster = machines::start(3, &enable_cluster_secret()).await;
+        let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
+        cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
+        put(&cluster, "a").await;
+        cluster.stop_all().await;
+        cluster.nodes[1..].iter_mut().for_each(Node::wipe);
+        let data = cluster.nodes[0].data_dir.display().to_string();
+        let folder = cluster.folder().to_owned();
+        let file = |role: Role| folder.join(format!("{role}.snap")).display().to_string();
+        let whole =
+            dsctl::run("", &["raft", "snapshot", "save", "--from", &data, &file(Role::Lock)]).await;
+        assert!(whole.expect(65).stderr.contains("each of its folders"), "{whole}");
+        let steps = procedure_commands(MAJORITY_OF_ALL).replace("/var/lib/dsync/node", &data);
+        run_shell_commands(&folder, "", &steps.replace("systemctl", "true"));
+        machines::start_and_initialize(&mut cluster).await;
+        for role in Role::ALL {
+            cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);
+        }
+        assert_eq!(has(&cluster, "a").await, [true; 3]);
+        assert_eq!(accepts_token(&cluster.nodes[2], &token).await, Some(true));
+    }
+
+    #[tokio::test]
+    async fn only_jobs_are_in_redis_when_it_is_configured() {
+        let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+        let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
+        let mut cluster = machines::prepare(4, 3, &lines);
+        let newcomer = cluster.nodes.pop().unwrap();
+        machines::start_and_initialize(&mut cluster).await;
+        put(&cluster, "a").await;
+        let keys: u64 = redis::cmd("DBSIZE").query(&mut redis.connection()).unwrap();
+        assert!(keys > 0);
+        cluster.dsctl(&["raft", "leader", "--role", "queue"]).await.expect(76);
+        cluster.dsctl(&["raft", "leader", "--role", "cache"]).await.expect(0);
+
+        cluster.nodes.push(newcomer);
+        cluster.spawn_all().await;
+        cluster.nodes[3].wait_until_logged("dsctl cluster add").await;
+        cluster.dsctl(&["cluster", "add", "m4", "--timeout", "60s"]).await.expect(0);
+        cluster.dsctl(&["cluster", "remove", "m1", "--timeout", "60s"]).await.expect(0);
+        assert_eq!(cluster.node(0).exit_code(ENDS_WITHIN).await, 77);
+        assert_eq!(has(&cluster, "a").await, [true; 3]);
+    }
+
+    #[tokio::test]
+    async fn all_role_and_single_role_nodes_refuse_each_others_data_directory() {
+        let mut one = Cluster::start(1).await;
+        let mut all = machines::start(1, "").await;
+        for cluster in [&mut one, &mut all] {
+            cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
+            cluster.stop_all().await;
+            let node = cluster.node(0);
+            node.has_all_roles ^= true;
+            node.spawn();
+            assert_eq!(node.exit_code(ENDS_WITHIN).await, 78, "{}", node.tail(20));
+            assert!(node.tail(5).contains("DATA_DIR"), "{}", node.tail(20));
+            node.has_all_roles ^= true;
+            node.spawn();
+            wait_until_all_roles_serve(cluster).await;
+            cluster.dsctl(&["lock", "show", "kept"]).await.expect(0);
+        }
+    }
+
+    #[tokio::test]
+    async fn clients_are_served_by_the_thread_of_their_role() {
+        let cluster = machines::start(1, "").await;
+        for role in Role::ALL.map(Role::as_str) {
+            let used = || ["dsd", role].map(|name| cpu_of_threads(&cluster.nodes[0], name));
+            let before = used();
+            cluster.dsctl(&["bench", role, "--duration", "1s"]).await.expect(0);
+            let [main, own] = [0, 1].map(|at| used()[at] - before[at]);
+            assert!(
+                main <= own / 4 + 2,
+                "{role}: {main} ticks on the main thread, {own} on its own"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn many_producers_do_not_load_the_thread_that_accepts_connections() {
+        let cluster = machines::start(1, "").await;
+        let node = &cluster.nodes[0];
+        let mut producers = Vec::new();
+        // The first 128 connections move to the queue thread, and the rest to the overflow thread.
+        for _ in 0..160 {
+            let mut producer = web::Web::open(&node.listen).await;
+            producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
+            assert!(producer.read_response().await.unwrap().status < 300);
+            producers.push(producer);
+        }
+        let used = || ["dsd", "overflow"].map(|name| cpu_of_threads(node, name));
+        let before = used();
+        let push = async |producer: &mut web::Web| {
+            for _ in 0..150 {
+                producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
+                assert!(producer.read_response().await.unwrap().status < 300);
+            }
+        };
+        futures::future::join_all(producers[128..].iter_mut().map(push)).await;
+        let [main, overflow] = [0, 1].map(|at| used()[at] - before[at]);
+        assert!(
+            main <= overflow / 2 + 2,
+            "{main} ticks on the main thread, {overflow} on the other"
+        );
     }
 }

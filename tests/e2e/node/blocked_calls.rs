@@ -94,24 +94,6 @@ async fn a_node_that_cannot_start_exits_while_its_log_is_stalled() {
     assert_eq!(status.unwrap().unwrap().code(), Some(69));
 }
 
-#[tokio::test]
-async fn a_node_serves_while_lookups_of_its_files_hang() {
-    let tokens = tempfile::NamedTempFile::new().unwrap();
-    let settings = format!("{}TOKENS_FILE={}", enable_cluster_secret(), tokens.path().display());
-    let mut cluster = machines::prepare(1, 1, &settings);
-    let disk = SlowDisk::attach(cluster.node(0));
-    machines::start_and_initialize(&mut cluster).await;
-    let status = ["cluster", "status", "--timeout", "30s"];
-    cluster.dsctl(&status).await.expect(0);
-
-    disk.hang_lookups();
-    // The node checks its free disk space and the tokens file within this time.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    cluster.dsctl(&["doctor", "cluster", "health"]).await;
-    cluster.dsctl(&status).await.expect(0);
-    machines::put(&cluster, "a").await;
-}
-
 mod long {
     use super::*;
 
@@ -130,5 +112,24 @@ mod long {
 
         cluster.node(1).signal(Signal::TERM);
         assert_eq!(cluster.node(1).exit_code(EXITS_WITHIN).await, 0);
+    }
+
+    #[tokio::test]
+    async fn a_node_serves_while_lookups_of_its_files_hang() {
+        let tokens = tempfile::NamedTempFile::new().unwrap();
+        let settings =
+            format!("{}TOKENS_FILE={}", enable_cluster_secret(), tokens.path().display());
+        let mut cluster = machines::prepare(1, 1, &settings);
+        let disk = SlowDisk::attach(cluster.node(0));
+        machines::start_and_initialize(&mut cluster).await;
+        let status = ["cluster", "status", "--timeout", "30s"];
+        cluster.dsctl(&status).await.expect(0);
+
+        disk.hang_lookups();
+        // The node checks its free disk space and the tokens file within this time.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        cluster.dsctl(&["doctor", "cluster", "health"]).await;
+        cluster.dsctl(&status).await.expect(0);
+        machines::put(&cluster, "a").await;
     }
 }

@@ -48,29 +48,6 @@ async fn expect_counter_and_log(
 }
 
 #[tokio::test]
-async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
-    let lines = "MAX_CLIENTS=3\nMAX_UNGREETED=4\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=1500\n";
-    let cluster = start(lines).await;
-    let address = cluster.endpoints();
-    let mut silent = Vec::new();
-    for _ in 0..7 {
-        silent.push(Raw::connect_without_handshake(&address).await.unwrap());
-    }
-    expect_refusals(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)")
-        .await;
-    expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)")
-        .await;
-    let mut seated = open_idle_connections(&address, 10).await;
-    assert!(seated.len() <= 3, "{} have a seat", seated.len());
-    expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;
-    for raw in &mut seated {
-        assert!(raw.read_until_closed().await.is_empty());
-    }
-    expect_refusals(&cluster, "stalled", 1, "no message since the greeting").await;
-    cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
-}
-
-#[tokio::test]
 async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     let cluster = start("MAX_IN_FLIGHT=2\nWRITE_STALL_MS=500\n").await;
     let address = cluster.endpoints();
@@ -145,5 +122,34 @@ mod long {
         };
         let answer = cluster.client("good").lock(list, CallOptions::default()).await;
         assert!(answer.is_ok(), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
+        let lines = "MAX_CLIENTS=3\nMAX_UNGREETED=4\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=1500\n";
+        let cluster = start(lines).await;
+        let address = cluster.endpoints();
+        let mut silent = Vec::new();
+        for _ in 0..7 {
+            silent.push(Raw::connect_without_handshake(&address).await.unwrap());
+        }
+        expect_refusals(
+            &cluster,
+            "evicted",
+            3,
+            "4 connections have not greeted yet (MAX_UNGREETED)",
+        )
+        .await;
+        expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)")
+            .await;
+        let mut seated = open_idle_connections(&address, 10).await;
+        assert!(seated.len() <= 3, "{} have a seat", seated.len());
+        expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached")
+            .await;
+        for raw in &mut seated {
+            assert!(raw.read_until_closed().await.is_empty());
+        }
+        expect_refusals(&cluster, "stalled", 1, "no message since the greeting").await;
+        cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
     }
 }

@@ -36,26 +36,6 @@ async fn assert_all_serve(cluster: &Cluster, role: Role, but: Option<usize>) {
     }
 }
 
-/// The followers cannot connect to the leader, but they keep receiving its heartbeats.
-#[tokio::test]
-async fn a_leader_that_no_follower_can_connect_to_is_replaced() {
-    for role in [Role::Lock, Role::Queue, Role::Cache] {
-        let plan = Plan { proxied: true, role: Some(role), ..Plan::default() };
-        let cluster = Cluster::start_plan(plan).await;
-        let leader = cluster.wait_for_leader().await.at;
-        let name = cluster.nodes[leader].name.clone();
-        for other in cluster.nodes.iter().filter(|other| other.name != name) {
-            cluster.faults.set(&other.name, &name, CLOSED);
-        }
-        let elected = async || cluster.leader().await.filter(|now| now.at != leader);
-        cluster.wait_until("another leader", elected).await;
-        assert_all_serve(&cluster, role, Some(leader)).await;
-        cluster.faults.heal();
-        cluster.wait_for_convergence().await;
-        assert_all_serve(&cluster, role, None).await;
-    }
-}
-
 /// One follower cannot connect to the leader, so it forwards requests through the other follower.
 #[tokio::test]
 async fn a_follower_that_cannot_reach_the_leader_forwards_through_a_peer() {
@@ -70,5 +50,29 @@ async fn a_follower_that_cannot_reach_the_leader_forwards_through_a_peer() {
         cluster.wait_until("an answer by way of the other follower", served).await;
         assert_eq!(cluster.wait_for_leader().await, before, "nobody else was elected");
         assert_all_serve(&cluster, role, None).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// The followers cannot connect to the leader, but they keep receiving its heartbeats.
+    #[tokio::test]
+    async fn a_leader_that_no_follower_can_connect_to_is_replaced() {
+        for role in [Role::Lock, Role::Queue, Role::Cache] {
+            let plan = Plan { proxied: true, role: Some(role), ..Plan::default() };
+            let cluster = Cluster::start_plan(plan).await;
+            let leader = cluster.wait_for_leader().await.at;
+            let name = cluster.nodes[leader].name.clone();
+            for other in cluster.nodes.iter().filter(|other| other.name != name) {
+                cluster.faults.set(&other.name, &name, CLOSED);
+            }
+            let elected = async || cluster.leader().await.filter(|now| now.at != leader);
+            cluster.wait_until("another leader", elected).await;
+            assert_all_serve(&cluster, role, Some(leader)).await;
+            cluster.faults.heal();
+            cluster.wait_for_convergence().await;
+            assert_all_serve(&cluster, role, None).await;
+        }
     }
 }

@@ -119,23 +119,6 @@ fn printed_lines(file: &Path) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn logs_follow_includes_nodes_that_start_later() {
-    let cluster = Cluster::start(1).await;
-    let file = cluster.folder().join("followed");
-    let out = File::create(&file).expect("the test's folder is writable");
-    let _following =
-        FollowProcess::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
-    let begun = async || (!printed_lines(&file).is_empty()).then_some(());
-    cluster.wait_until("the first lines", begun).await;
-    let lines = format!("CLUSTER_ADDRESSES={}\n", cluster.endpoints());
-    let later = Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() };
-    let later = Cluster::start_plan(later).await;
-    let name = later.nodes[0].name.as_str();
-    let told = async || printed_lines(&file).iter().any(|line| line["node"] == name).then_some(());
-    cluster.wait_until("lines of the one that came later", told).await;
-}
-
-#[tokio::test]
 async fn events_follow_resumes_after_a_node_restarts() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
@@ -345,5 +328,27 @@ fn every_event_is_in_the_documentation() {
     file.expect("it is there").read_to_string(&mut text).expect("it is a text");
     for event in NodeEvent::ALL {
         assert!(text.contains(&format!("| `{event}` |")), "docs/clients/dsctl.md has no {event}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn logs_follow_includes_nodes_that_start_later() {
+        let cluster = Cluster::start(1).await;
+        let file = cluster.folder().join("followed");
+        let out = File::create(&file).expect("the test's folder is writable");
+        let _following =
+            FollowProcess::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
+        let begun = async || (!printed_lines(&file).is_empty()).then_some(());
+        cluster.wait_until("the first lines", begun).await;
+        let lines = format!("CLUSTER_ADDRESSES={}\n", cluster.endpoints());
+        let later = Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() };
+        let later = Cluster::start_plan(later).await;
+        let name = later.nodes[0].name.as_str();
+        let told =
+            async || printed_lines(&file).iter().any(|line| line["node"] == name).then_some(());
+        cluster.wait_until("lines of the one that came later", told).await;
     }
 }

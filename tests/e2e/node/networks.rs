@@ -65,72 +65,6 @@ async fn wait_for_root_cause(cluster: &Cluster, id: &str) -> Diagnosis {
 }
 
 #[tokio::test]
-async fn followers_serve_while_new_connections_to_the_leader_fail() {
-    let Some(network) = Namespace::enter() else { return };
-    let mut cluster = Cluster::start(3).await;
-    cluster.wait_for_convergence().await;
-    let leader = cluster.wait_for_leader().await.at;
-    let [one, other] = [1, 2].map(|step| (leader + step) % 3);
-    // One follower has already forwarded a non-blocking request. The other has forwarded nothing.
-    wait_until_serving(&cluster.nodes[one]).await;
-    sleep(Duration::from_secs(1)).await;
-    network.filter(&cluster.nodes[leader].listen, "--syn -j REJECT");
-    wait_until_others_serve(&cluster, leader).await;
-    let at = cluster.nodes[one].listen.clone();
-    dsctl::run(&at, &["lock", "acquire", "w", "--ttl", "2s", "--owner", "a"]).await.expect(0);
-    dsctl::run(&at, &["lock", "acquire", "w", "--wait", "20s", "--owner", "b"]).await.expect(0);
-    let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
-    diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
-    // A restarted follower loses its connection to the leader. Restart one, and then the other too.
-    for at in [one, other] {
-        cluster.node(at).kill();
-        cluster.node(at).spawn();
-        wait_until_others_serve(&cluster, leader).await;
-    }
-}
-
-#[tokio::test]
-async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_reported() {
-    let Some(network) = Namespace::enter() else { return };
-    let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
-    wait_until_all_serve(&cluster).await;
-    let leader = cluster.wait_for_leader().await.at;
-    for follower in [1, 2].map(|step| &cluster.nodes[(leader + step) % 3]) {
-        network.filter(&follower.listen, "-m length --length 1401:65535 -j DROP");
-    }
-    let large = ["queue", "push", "q", &"x".repeat(3_000), "--timeout", "1s"];
-    dsctl::run(&cluster.nodes[leader].listen, &large).await.expect(75);
-    wait_until_others_serve(&cluster, leader).await;
-    let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
-    diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
-    assert!(diagnosis.run.stdout.contains("check the MTU"), "{}", diagnosis.run);
-    network.heal();
-    let repaired = async || {
-        (!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("MTU")).then_some(())
-    };
-    cluster.wait_until("the end of the finding", repaired).await;
-}
-
-#[tokio::test]
-async fn a_follower_cut_off_from_the_leader_serves_through_another_follower() {
-    for role in [Role::Lock, Role::Queue] {
-        let plan = Plan { role: Some(role), proxied: true, ..Plan::default() };
-        let mut cluster = Cluster::start_plan(plan).await;
-        wait_until_all_serve(&cluster).await;
-        let leader = cluster.wait_for_leader().await.at;
-        let cut = (leader + 1) % 3;
-        let [one, other] = [leader, cut].map(|at| cluster.nodes[at].name.clone());
-        cluster.faults.set_both(&one, &other, Rule { hold: true, ..Rule::default() });
-        // Give the follower time to notice the missing heartbeats.
-        sleep(Duration::from_millis(1_500)).await;
-        wait_until_serving(&cluster.nodes[cut]).await;
-        cluster.node(cut).kill();
-        cluster.node(cut).spawn();
-        wait_until_serving(&cluster.nodes[cut]).await;
-    }
-}
-
-#[tokio::test]
 async fn a_dead_leader_is_not_logged_as_a_one_way_link_failure() {
     let mut cluster = Cluster::start(3).await;
     for _ in 0..2 {
@@ -192,38 +126,6 @@ async fn wait_for_healthy_dns(cluster: &Cluster) {
         (said.contains("the slowest look-up took") && said.contains("6 connections")).then_some(())
     };
     cluster.wait_until("the time of look-ups", told).await;
-}
-
-#[tokio::test]
-async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
-    let Some(network) = Namespace::enter() else { return };
-    let names = network.start_name_server(1);
-    let mut cluster = Cluster::start(1).await;
-    names.set(&host(0), Ipv4Addr::LOCALHOST);
-    let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", &host(0));
-    // Each ping uses a new client, and so a new connection.
-    let ping = async || {
-        let client = client_of(vec![endpoint.clone()], "client");
-        client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
-    };
-    for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
-        names.set_answer_mode(answers);
-        assert_eq!(ping().await, Ok(()), "{answers:?}");
-    }
-    for (from, to, answers) in
-        [(1, 2, Answers::Well), (2, 3, Answers::After(Duration::from_secs(3)))]
-    {
-        let node = cluster.node(0);
-        node.kill();
-        node.edit_env_file(
-            &format!("NODE_HOST=127.0.0.{from}"),
-            &format!("NODE_HOST=127.0.0.{to}"),
-        );
-        node.spawn();
-        names.set(&host(0), Ipv4Addr::new(127, 0, 0, to));
-        names.set_answer_mode(answers);
-        cluster.wait_until("the new address", async || ping().await.ok()).await;
-    }
 }
 
 #[tokio::test]
@@ -410,5 +312,104 @@ mod long {
             (diagnosis.verdict == "failed" && diagnosis.root_cause() == root).then_some(())
         };
         cluster.wait_until("the doctor to blame DNS", blind).await;
+    }
+
+    #[tokio::test]
+    async fn followers_serve_while_new_connections_to_the_leader_fail() {
+        let Some(network) = Namespace::enter() else { return };
+        let mut cluster = Cluster::start(3).await;
+        cluster.wait_for_convergence().await;
+        let leader = cluster.wait_for_leader().await.at;
+        let [one, other] = [1, 2].map(|step| (leader + step) % 3);
+        // One follower has already forwarded a non-blocking request. The other has forwarded nothing.
+        wait_until_serving(&cluster.nodes[one]).await;
+        sleep(Duration::from_secs(1)).await;
+        network.filter(&cluster.nodes[leader].listen, "--syn -j REJECT");
+        wait_until_others_serve(&cluster, leader).await;
+        let at = cluster.nodes[one].listen.clone();
+        dsctl::run(&at, &["lock", "acquire", "w", "--ttl", "2s", "--owner", "a"]).await.expect(0);
+        dsctl::run(&at, &["lock", "acquire", "w", "--wait", "20s", "--owner", "b"]).await.expect(0);
+        let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
+        diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
+        // A restarted follower loses its connection to the leader. Restart one, and then the other too.
+        for at in [one, other] {
+            cluster.node(at).kill();
+            cluster.node(at).spawn();
+            wait_until_others_serve(&cluster, leader).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_reported() {
+        let Some(network) = Namespace::enter() else { return };
+        let cluster =
+            Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
+        wait_until_all_serve(&cluster).await;
+        let leader = cluster.wait_for_leader().await.at;
+        for follower in [1, 2].map(|step| &cluster.nodes[(leader + step) % 3]) {
+            network.filter(&follower.listen, "-m length --length 1401:65535 -j DROP");
+        }
+        let large = ["queue", "push", "q", &"x".repeat(3_000), "--timeout", "1s"];
+        dsctl::run(&cluster.nodes[leader].listen, &large).await.expect(75);
+        wait_until_others_serve(&cluster, leader).await;
+        let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
+        diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
+        assert!(diagnosis.run.stdout.contains("check the MTU"), "{}", diagnosis.run);
+        network.heal();
+        let repaired = async || {
+            (!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("MTU")).then_some(())
+        };
+        cluster.wait_until("the end of the finding", repaired).await;
+    }
+
+    #[tokio::test]
+    async fn a_follower_cut_off_from_the_leader_serves_through_another_follower() {
+        for role in [Role::Lock, Role::Queue] {
+            let plan = Plan { role: Some(role), proxied: true, ..Plan::default() };
+            let mut cluster = Cluster::start_plan(plan).await;
+            wait_until_all_serve(&cluster).await;
+            let leader = cluster.wait_for_leader().await.at;
+            let cut = (leader + 1) % 3;
+            let [one, other] = [leader, cut].map(|at| cluster.nodes[at].name.clone());
+            cluster.faults.set_both(&one, &other, Rule { hold: true, ..Rule::default() });
+            // Give the follower time to notice the missing heartbeats.
+            sleep(Duration::from_millis(1_500)).await;
+            wait_until_serving(&cluster.nodes[cut]).await;
+            cluster.node(cut).kill();
+            cluster.node(cut).spawn();
+            wait_until_serving(&cluster.nodes[cut]).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
+        let Some(network) = Namespace::enter() else { return };
+        let names = network.start_name_server(1);
+        let mut cluster = Cluster::start(1).await;
+        names.set(&host(0), Ipv4Addr::LOCALHOST);
+        let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", &host(0));
+        // Each ping uses a new client, and so a new connection.
+        let ping = async || {
+            let client = client_of(vec![endpoint.clone()], "client");
+            client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
+        };
+        for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
+            names.set_answer_mode(answers);
+            assert_eq!(ping().await, Ok(()), "{answers:?}");
+        }
+        for (from, to, answers) in
+            [(1, 2, Answers::Well), (2, 3, Answers::After(Duration::from_secs(3)))]
+        {
+            let node = cluster.node(0);
+            node.kill();
+            node.edit_env_file(
+                &format!("NODE_HOST=127.0.0.{from}"),
+                &format!("NODE_HOST=127.0.0.{to}"),
+            );
+            node.spawn();
+            names.set(&host(0), Ipv4Addr::new(127, 0, 0, to));
+            names.set_answer_mode(answers);
+            cluster.wait_until("the new address", async || ping().await.ok()).await;
+        }
     }
 }

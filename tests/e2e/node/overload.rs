@@ -48,27 +48,6 @@ async fn assert_lease_survives_overload(address: &str, slow_down: impl FnOnce())
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_keeps_its_lease_under_overload_on_raft() {
-    // Long election timeouts keep the slow links from causing an election, even on a busy machine.
-    let lines =
-        "STORE=raft\nRAFT_HEARTBEAT_MS=500\nRAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n"
-            .to_owned();
-    let cluster = Cluster::start_plan(Plan {
-        role: Some(Role::Queue),
-        lines,
-        proxied: true,
-        ..Plan::default()
-    })
-    .await;
-    let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
-    let far = Rule { delay: Duration::from_millis(130), ..Rule::default() };
-    let slow_down = || {
-        cluster.nodes.iter().for_each(|other| cluster.faults.set(&leader.name, &other.name, far));
-    };
-    assert_lease_survives_overload(&leader.listen, slow_down).await;
-}
-
 mod long {
     use super::*;
 
@@ -81,5 +60,29 @@ mod long {
             Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
         cluster.spawn_all().await;
         assert_lease_survives_overload(&cluster.nodes[0].listen, || ()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_worker_keeps_its_lease_under_overload_on_raft() {
+        // Long election timeouts keep the slow links from causing an election, even on a busy machine.
+        let lines =
+        "STORE=raft\nRAFT_HEARTBEAT_MS=500\nRAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n"
+            .to_owned();
+        let cluster = Cluster::start_plan(Plan {
+            role: Some(Role::Queue),
+            lines,
+            proxied: true,
+            ..Plan::default()
+        })
+        .await;
+        let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
+        let far = Rule { delay: Duration::from_millis(130), ..Rule::default() };
+        let slow_down = || {
+            cluster
+                .nodes
+                .iter()
+                .for_each(|other| cluster.faults.set(&leader.name, &other.name, far));
+        };
+        assert_lease_survives_overload(&leader.listen, slow_down).await;
     }
 }

@@ -123,46 +123,6 @@ fn invalid_raft_calls(term: u64) -> Vec<RaftCall> {
     calls
 }
 
-#[tokio::test]
-async fn raft_calls_with_extreme_numbers_do_not_crash_a_node() {
-    let mut cluster = Cluster::start(3).await;
-    let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
-    let held = cluster.dsctl(&acquire).await.ok();
-    cluster.wait_for_convergence().await;
-    let leader = cluster.wait_for_leader().await;
-    for at in 0..3 {
-        let (id, to) = identity(&cluster, at).await;
-        let to = Destination { cluster: id, to, from: 7 };
-        for hostile in invalid_raft_calls(leader.term + 1) {
-            let what = format!("{hostile:?}");
-            let refused = send_raft_call(&cluster, at, to, hostile).await;
-            let refused = refused.expect_err(&what);
-            assert_eq!(refused.code, Code::InvalidArgument, "{what}: {refused}");
-        }
-    }
-    let unmoved = cluster.wait_for_leader().await;
-    assert_eq!(unmoved, leader, "what is refused changes nothing");
-    // Very large but valid terms are accepted, and later elections continue from them.
-    let follower = (leader.at + 1) % 3;
-    let (id, to) = identity(&cluster, follower).await;
-    for term in [u64::MAX / 4, u64::MAX / 2] {
-        let to = Destination { cluster: id, to, from: 7 };
-        let far = append_request(term, None, None, Vec::new(), 0);
-        assert_eq!(send_raft_call(&cluster, follower, to, far).await.unwrap(), RaftReply::Appended);
-        let leader = cluster.wait_for_leader().await;
-        assert!(leader.term > term, "{leader:?}");
-    }
-    cluster.dsctl(&["lock", "validate", "kept", "--token", "1"]).await.expect(0);
-    for node in &cluster.nodes {
-        assert!(!node.logged().contains("panicked at"), "{} panicked", node.name);
-    }
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
-    assert_eq!(show.pointer("/holders/0/token"), held.get("token"), "{show:#}");
-}
-
 /// Returns the hello of a node called `node` that belongs to no cluster.
 fn hello(node: &str) -> Hello {
     Hello {
@@ -470,5 +430,48 @@ mod long {
         let listed = node.lock(head, sessions(), 3 * WITHIN).await.unwrap();
         let refused = listed.result.unwrap_err();
         assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn raft_calls_with_extreme_numbers_do_not_crash_a_node() {
+        let mut cluster = Cluster::start(3).await;
+        let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
+        let held = cluster.dsctl(&acquire).await.ok();
+        cluster.wait_for_convergence().await;
+        let leader = cluster.wait_for_leader().await;
+        for at in 0..3 {
+            let (id, to) = identity(&cluster, at).await;
+            let to = Destination { cluster: id, to, from: 7 };
+            for hostile in invalid_raft_calls(leader.term + 1) {
+                let what = format!("{hostile:?}");
+                let refused = send_raft_call(&cluster, at, to, hostile).await;
+                let refused = refused.expect_err(&what);
+                assert_eq!(refused.code, Code::InvalidArgument, "{what}: {refused}");
+            }
+        }
+        let unmoved = cluster.wait_for_leader().await;
+        assert_eq!(unmoved, leader, "what is refused changes nothing");
+        // Very large but valid terms are accepted, and later elections continue from them.
+        let follower = (leader.at + 1) % 3;
+        let (id, to) = identity(&cluster, follower).await;
+        for term in [u64::MAX / 4, u64::MAX / 2] {
+            let to = Destination { cluster: id, to, from: 7 };
+            let far = append_request(term, None, None, Vec::new(), 0);
+            assert_eq!(
+                send_raft_call(&cluster, follower, to, far).await.unwrap(),
+                RaftReply::Appended
+            );
+            let leader = cluster.wait_for_leader().await;
+            assert!(leader.term > term, "{leader:?}");
+        }
+        cluster.dsctl(&["lock", "validate", "kept", "--token", "1"]).await.expect(0);
+        for node in &cluster.nodes {
+            assert!(!node.logged().contains("panicked at"), "{} panicked", node.name);
+        }
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
+        assert_eq!(show.pointer("/holders/0/token"), held.get("token"), "{show:#}");
     }
 }

@@ -46,135 +46,6 @@ pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> Strin
 }
 
 #[tokio::test]
-async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
-    let Some(_network) = Namespace::enter() else { return };
-    let secret = enable_cluster_secret();
-    let mut cluster = machines::start(3, &secret).await;
-    cluster.node(0).kill();
-    let run = async |script: &str| run_script(cluster.folder(), script).await;
-    run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
-    fs::write("/etc/dsync/cluster.secret", secret.split_once('=').unwrap().1).unwrap();
-
-    fs::write(
-        "/etc/dsync/node.env",
-        "NODE_TYPE=all\nJOIN=10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001\n",
-    )
-    .unwrap();
-    run("dsctl doctor config /etc/dsync/node.env; dsd --env-file /etc/dsync/node.env --check-config").await.expect(0);
-
-    // The last address is that of a machine that was removed long ago.
-    fs::write(
-        "/etc/dsync/node.env",
-        format!("NODE_TYPE=all\nJOIN={},127.0.0.1:9\n", cluster.endpoints()),
-    )
-    .unwrap();
-    run("export DSCTL_TIMEOUT=30s; dsctl lock run a -- dsctl queue push q x; dsctl raft leader; dsctl backup saved
-         dsctl token create app --role reader; dsctl token revoke app").await.expect(0);
-    assert!(run("dsctl context export").await.stdout.contains(&cluster.nodes[1].listen));
-    let report = run("dsctl doctor cluster health").await.stdout;
-    assert!(report.contains(&format!("m1 ({}) is down", cluster.nodes[0].listen)), "{report}");
-    assert!(!report.contains("127.0.0.1:9"), "{report}");
-
-    let without_token = run("DSCTL_TOKEN= dsctl lock list").await;
-    assert!(without_token.expect(77).stderr.contains("DSCTL_TOKEN is set"), "{without_token}");
-
-    let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl -e 127.0.0.1:8002 cluster status").await;
-    assert!(dev.expect(0).stdout.contains("9 of 9 nodes answer"), "{dev}");
-}
-
-#[tokio::test]
-async fn plain_dsctl_refuses_to_choose_between_two_clusters() {
-    let Some(_network) = Namespace::enter() else { return };
-    let cluster = machines::start(1, "").await;
-    let run = async |script: &str| run_script(cluster.folder(), script).await;
-    run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
-    let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
-    fs::write("/etc/dsync/node.env", format!("NODE_TYPE=all\nNODE_PORT={port}\n")).unwrap();
-
-    let other_program = std::net::TcpListener::bind("127.0.0.1:9001").unwrap();
-    assert_eq!(run("dsctl cache set k v --timeout 30s >/dev/null").await.expect(0).stderr, "");
-    drop(other_program);
-
-    // A busy node may finish its handshake too late to be noticed, so the command is retried.
-    for start in ["dsd --node-type all", "dsd dev"] {
-        let script = format!(
-            "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
-             for _ in $(seq 50); do dsctl -q cache get k 2>said || {{ code=$?; break; }}; done
-             dsctl -e 127.0.0.1:{port} cache get k --timeout 30s
-             dsctl -e 127.0.0.1:{port} backup saved --timeout 30s; dsctl restore saved --dry-run || code=dry
-             kill $!; wait; cat said; test \"$code\" = 78; grep '/etc/dsync/node.env.*127.0.0.1:' said"
-        );
-        run(&script).await.expect(0);
-    }
-}
-
-#[tokio::test]
-async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
-    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
-    let node = cluster.node(2);
-    node.kill();
-    node.wipe();
-    node.edit_env_file("NODE_ID=m3", "NODE_ID=new3");
-    node.spawn();
-    Diagnosis::wait_for_finding(&cluster, "new3 is not a member").await;
-    let lists_the_voter = async || {
-        run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(())
-    };
-    cluster.wait_until("a row for the lost member", lists_the_voter).await;
-    let node = cluster.node(2);
-    node.kill();
-    node.edit_env_file("NODE_ID=new3", "NODE_ID=m3");
-    node.spawn();
-    machines::wait_until_all_roles_serve(&cluster).await;
-    let status = cluster.dsctl(&["cluster", "status"]).await;
-    assert!(status.stdout.contains("3 of 3 nodes answer"), "{status}");
-}
-
-#[tokio::test]
-async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
-    let Some(_network) = Namespace::enter() else { return };
-    let folder = TempDir::new().unwrap();
-    let on_host = async |name: &str, settings: &str, command: &str| {
-        let start = format!(
-            "NODE_TYPE=all {settings} unshare --uts sh -c 'hostname {name}; exec dsd' 2>>log &"
-        );
-        let script = format!(
-            "{start} dsctl cluster wait --for all-up --timeout 60s; {command}; kill $!; wait"
-        );
-        run_script(folder.path(), &script).await.expect(0).stdout.clone()
-    };
-    for settings in ["", "DATA_DIR=explicit"] {
-        on_host("before", settings, "dsctl cache set k kept").await;
-        let shown = on_host("after", settings, "dsctl cache get k").await;
-        assert!(shown.contains("kept") && shown.contains("before"), "{shown}");
-    }
-    let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
-    let cloned = run_script(folder.path(), cloned).await;
-    assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
-    let in_other_folder = async |settings: &str| {
-        let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
-        run_script(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
-    };
-    for settings in ["JOIN=127.0.0.1:8001", enable_cluster_secret().trim()] {
-        let moved = in_other_folder(settings).await;
-        assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
-    }
-    // Without peers or a secret, the node may belong to a test script, so it starts with a warning.
-    let scratch = "cd other; NODE_TYPE=all NODE_ID=before dsd &
-         dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
-    let scratch = run_script(folder.path(), scratch).await;
-    assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
-
-    let single = "NODE_TYPE=lock NODE_ID=single NODE_PORT=8001";
-    let first =
-        format!("{single} dsd & dsctl cluster wait --for all-up --timeout 60s; kill $!; wait");
-    run_script(folder.path(), &first).await.expect(0);
-    let moved = format!("cd other; {single} {} timeout 20 dsd", enable_cluster_secret().trim());
-    let moved = run_script(folder.path(), &moved).await;
-    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
-}
-
-#[tokio::test]
 async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
     let mut cluster = machines::prepare(2, 1, "");
     let first = cluster.nodes[0].listen.clone();
@@ -318,5 +189,134 @@ mod long {
         assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
         let for_scripts = Diagnosis::of(&cluster.endpoints()).await.findings();
         assert_eq!(for_scripts.iter().filter(|(id, ..)| id == "DS-RAFT-001").count(), 3);
+    }
+
+    #[tokio::test]
+    async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
+        let Some(_network) = Namespace::enter() else { return };
+        let secret = enable_cluster_secret();
+        let mut cluster = machines::start(3, &secret).await;
+        cluster.node(0).kill();
+        let run = async |script: &str| run_script(cluster.folder(), script).await;
+        run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+        fs::write("/etc/dsync/cluster.secret", secret.split_once('=').unwrap().1).unwrap();
+
+        fs::write(
+            "/etc/dsync/node.env",
+            "NODE_TYPE=all\nJOIN=10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001\n",
+        )
+        .unwrap();
+        run("dsctl doctor config /etc/dsync/node.env; dsd --env-file /etc/dsync/node.env --check-config").await.expect(0);
+
+        // The last address is that of a machine that was removed long ago.
+        fs::write(
+            "/etc/dsync/node.env",
+            format!("NODE_TYPE=all\nJOIN={},127.0.0.1:9\n", cluster.endpoints()),
+        )
+        .unwrap();
+        run("export DSCTL_TIMEOUT=30s; dsctl lock run a -- dsctl queue push q x; dsctl raft leader; dsctl backup saved
+         dsctl token create app --role reader; dsctl token revoke app").await.expect(0);
+        assert!(run("dsctl context export").await.stdout.contains(&cluster.nodes[1].listen));
+        let report = run("dsctl doctor cluster health").await.stdout;
+        assert!(report.contains(&format!("m1 ({}) is down", cluster.nodes[0].listen)), "{report}");
+        assert!(!report.contains("127.0.0.1:9"), "{report}");
+
+        let without_token = run("DSCTL_TOKEN= dsctl lock list").await;
+        assert!(without_token.expect(77).stderr.contains("DSCTL_TOKEN is set"), "{without_token}");
+
+        let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl -e 127.0.0.1:8002 cluster status").await;
+        assert!(dev.expect(0).stdout.contains("9 of 9 nodes answer"), "{dev}");
+    }
+
+    #[tokio::test]
+    async fn plain_dsctl_refuses_to_choose_between_two_clusters() {
+        let Some(_network) = Namespace::enter() else { return };
+        let cluster = machines::start(1, "").await;
+        let run = async |script: &str| run_script(cluster.folder(), script).await;
+        run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+        let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
+        fs::write("/etc/dsync/node.env", format!("NODE_TYPE=all\nNODE_PORT={port}\n")).unwrap();
+
+        let other_program = std::net::TcpListener::bind("127.0.0.1:9001").unwrap();
+        assert_eq!(run("dsctl cache set k v --timeout 30s >/dev/null").await.expect(0).stderr, "");
+        drop(other_program);
+
+        // A busy node may finish its handshake too late to be noticed, so the command is retried.
+        for start in ["dsd --node-type all", "dsd dev"] {
+            let script = format!(
+            "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
+             for _ in $(seq 50); do dsctl -q cache get k 2>said || {{ code=$?; break; }}; done
+             dsctl -e 127.0.0.1:{port} cache get k --timeout 30s
+             dsctl -e 127.0.0.1:{port} backup saved --timeout 30s; dsctl restore saved --dry-run || code=dry
+             kill $!; wait; cat said; test \"$code\" = 78; grep '/etc/dsync/node.env.*127.0.0.1:' said"
+        );
+            run(&script).await.expect(0);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
+        let mut cluster = machines::start(3, &enable_cluster_secret()).await;
+        let node = cluster.node(2);
+        node.kill();
+        node.wipe();
+        node.edit_env_file("NODE_ID=m3", "NODE_ID=new3");
+        node.spawn();
+        Diagnosis::wait_for_finding(&cluster, "new3 is not a member").await;
+        let lists_the_voter = async || {
+            run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(())
+        };
+        cluster.wait_until("a row for the lost member", lists_the_voter).await;
+        let node = cluster.node(2);
+        node.kill();
+        node.edit_env_file("NODE_ID=new3", "NODE_ID=m3");
+        node.spawn();
+        machines::wait_until_all_roles_serve(&cluster).await;
+        let status = cluster.dsctl(&["cluster", "status"]).await;
+        assert!(status.stdout.contains("3 of 3 nodes answer"), "{status}");
+    }
+
+    #[tokio::test]
+    async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
+        let Some(_network) = Namespace::enter() else { return };
+        let folder = TempDir::new().unwrap();
+        let on_host = async |name: &str, settings: &str, command: &str| {
+            let start = format!(
+                "NODE_TYPE=all {settings} unshare --uts sh -c 'hostname {name}; exec dsd' 2>>log &"
+            );
+            let script = format!(
+                "{start} dsctl cluster wait --for all-up --timeout 60s; {command}; kill $!; wait"
+            );
+            run_script(folder.path(), &script).await.expect(0).stdout.clone()
+        };
+        for settings in ["", "DATA_DIR=explicit"] {
+            on_host("before", settings, "dsctl cache set k kept").await;
+            let shown = on_host("after", settings, "dsctl cache get k").await;
+            assert!(shown.contains("kept") && shown.contains("before"), "{shown}");
+        }
+        let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
+        let cloned = run_script(folder.path(), cloned).await;
+        assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
+        let in_other_folder = async |settings: &str| {
+            let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
+            run_script(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
+        };
+        for settings in ["JOIN=127.0.0.1:8001", enable_cluster_secret().trim()] {
+            let moved = in_other_folder(settings).await;
+            assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+        }
+        // Without peers or a secret, the node may belong to a test script, so it starts with a warning.
+        let scratch = "cd other; NODE_TYPE=all NODE_ID=before dsd &
+         dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
+        let scratch = run_script(folder.path(), scratch).await;
+        assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
+
+        let single = "NODE_TYPE=lock NODE_ID=single NODE_PORT=8001";
+        let first =
+            format!("{single} dsd & dsctl cluster wait --for all-up --timeout 60s; kill $!; wait");
+        run_script(folder.path(), &first).await.expect(0);
+        let moved = format!("cd other; {single} {} timeout 20 dsd", enable_cluster_secret().trim());
+        let moved = run_script(folder.path(), &moved).await;
+        assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
     }
 }

@@ -42,20 +42,6 @@ fn with_request_id(request_id: u128) -> CallOptions {
     CallOptions { timeout: Duration::from_secs(30), request_id, target: None }
 }
 
-#[tokio::test]
-async fn every_request_takes_effect_once_when_sent_twice() {
-    let redis = start_redis().await;
-    for store in [None, Some(redis.port())] {
-        let cluster = start_node(Role::Queue, store).await;
-        check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
-    }
-    check_cache_requests(&start_node(Role::Cache, None).await.client("once")).await;
-    check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
-    let mut machine = Box::<QueueMachine>::default();
-    machine.set_format(Format::LATEST);
-    check_queue_commands(QueueTarget::Machine(machine, 0)).await;
-}
-
 pub(super) fn job(priority: u8) -> NewJob {
     NewJob {
         id: JobId::random(rand::random()),
@@ -481,5 +467,23 @@ async fn check_cache_requests(client: &Client) {
         let before = run(&read, 0).await;
         assert_eq!(run(&request, id).await, first, "{request:?}");
         assert_eq!(run(&read, 0).await, before, "{request:?} had a second effect");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_request_takes_effect_once_when_sent_twice() {
+        let redis = start_redis().await;
+        for store in [None, Some(redis.port())] {
+            let cluster = start_node(Role::Queue, store).await;
+            check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
+        }
+        check_cache_requests(&start_node(Role::Cache, None).await.client("once")).await;
+        check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
+        let mut machine = Box::<QueueMachine>::default();
+        machine.set_format(Format::LATEST);
+        check_queue_commands(QueueTarget::Machine(machine, 0)).await;
     }
 }

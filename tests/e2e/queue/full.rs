@@ -41,17 +41,9 @@ macro_rules! on_both_stores {
 mod neighbours;
 
 on_both_stores! {
-    results_are_trimmed_for_new_jobs_unless_awaited: 8,
-    error_texts_are_trimmed_to_make_room_for_jobs: 8,
     a_refused_push_names_the_full_queue_and_other_queues_still_work: 8,
-    a_rust_worker_can_push_follow_up_jobs_when_memory_is_full: 8,
-    a_worker_command_can_push_follow_up_jobs_when_memory_is_full: 8,
-    a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures: 4,
     a_failing_backlog_is_delivered_and_blocks_no_other_queue: 8,
-    jobs_dropped_on_overflow_are_deleted_to_make_room: 8,
-    expired_jobs_block_only_their_queue_until_deletion_is_allowed: 8,
     a_trimmed_error_is_found_by_its_summary: 8,
-    dead_letters_stay_while_there_is_room: 200,
 }
 
 async fn start_raft(mib: u64) -> Cluster {
@@ -334,25 +326,6 @@ async fn heartbeats_and_format_announcements_are_written_to_a_full_redis() {
     cluster.wait_until("the node to write them again", are_back).await;
 }
 
-#[tokio::test]
-async fn queue_show_flags_job_groups_without_a_concurrency_limit() {
-    let (on_raft, (on_redis, _redis)) = tokio::join!(start_raft(200), start_redis(8));
-    for cluster in [on_raft, on_redis] {
-        let has_note = async || {
-            let shown = cluster.dsctl(&["queue", "show", "mails", "-o", "json"]).await.ok();
-            shown["groups_overlap"] == true
-        };
-        cluster.dsctl(&["queue", "push", "mails", "x"]).await.expect(0);
-        assert!(!has_note().await);
-        cluster.dsctl(&["queue", "push", "mails", "x", "--group", "customer"]).await.expect(0);
-        assert!(!has_note().await);
-        cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "0"]).await.expect(0);
-        assert!(has_note().await);
-        cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "1"]).await.expect(0);
-        assert!(!has_note().await);
-    }
-}
-
 mod long {
     use super::*;
 
@@ -376,5 +349,35 @@ mod long {
             // The periodic check runs meanwhile, and finds enough memory.
             tokio::time::sleep(Duration::from_millis(700)).await;
         }
+    }
+
+    #[tokio::test]
+    async fn queue_show_flags_job_groups_without_a_concurrency_limit() {
+        let (on_raft, (on_redis, _redis)) = tokio::join!(start_raft(200), start_redis(8));
+        for cluster in [on_raft, on_redis] {
+            let has_note = async || {
+                let shown = cluster.dsctl(&["queue", "show", "mails", "-o", "json"]).await.ok();
+                shown["groups_overlap"] == true
+            };
+            cluster.dsctl(&["queue", "push", "mails", "x"]).await.expect(0);
+            assert!(!has_note().await);
+            cluster.dsctl(&["queue", "push", "mails", "x", "--group", "customer"]).await.expect(0);
+            assert!(!has_note().await);
+            cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "0"]).await.expect(0);
+            assert!(has_note().await);
+            cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "1"]).await.expect(0);
+            assert!(!has_note().await);
+        }
+    }
+
+    on_both_stores! {
+        results_are_trimmed_for_new_jobs_unless_awaited: 8,
+        error_texts_are_trimmed_to_make_room_for_jobs: 8,
+        a_rust_worker_can_push_follow_up_jobs_when_memory_is_full: 8,
+        a_worker_command_can_push_follow_up_jobs_when_memory_is_full: 8,
+        a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures: 4,
+        jobs_dropped_on_overflow_are_deleted_to_make_room: 8,
+        expired_jobs_block_only_their_queue_until_deletion_is_allowed: 8,
+        dead_letters_stay_while_there_is_room: 200,
     }
 }

@@ -29,27 +29,6 @@ fn restart_with(cluster: &mut Cluster, old: &str, new: &str) {
 }
 
 #[tokio::test]
-async fn a_queue_node_changes_its_store_only_if_told_to() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let on_redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
-    let with_redis = format!("{on_redis}{ANCHOR}");
-    for (first, old, new, other) in
-        [("", ANCHOR, &*with_redis, "redis"), (&*on_redis, &*on_redis, "", "raft")]
-    {
-        let mut cluster = start(Role::Queue, first).await;
-        wait_for_success(&cluster, &["queue", "push", other, "x"]).await;
-        restart_with(&mut cluster, old, new);
-        assert_eq!(cluster.node(0).exit_code(EXITS_WITHIN).await, 78);
-        let said = cluster.node(0).logged();
-        assert!(said.contains(&format!("STORE={other} to leave them behind")), "{said}");
-
-        restart_with(&mut cluster, ANCHOR, &format!("STORE={other}\n{ANCHOR}"));
-        wait_for_success(&cluster, &["queue", "list"]).await;
-        cluster.dsctl(&["queue", "show", other]).await.expect(66);
-    }
-}
-
-#[tokio::test]
 async fn a_refused_node_with_all_roles_creates_no_log() {
     let redis = Redis::start(RedisPlan::default()).await;
     let on_redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
@@ -73,4 +52,29 @@ async fn a_cache_node_keeps_its_values_when_it_is_given_a_redis() {
     restart_with(&mut cluster, ANCHOR, &on_redis);
     wait_for_success(&cluster, &["cache", "get", "a"]).await;
     cluster.dsctl(&["cache", "set", "a", "b"]).await.expect(0);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_queue_node_changes_its_store_only_if_told_to() {
+        let redis = Redis::start(RedisPlan::default()).await;
+        let on_redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+        let with_redis = format!("{on_redis}{ANCHOR}");
+        for (first, old, new, other) in
+            [("", ANCHOR, &*with_redis, "redis"), (&*on_redis, &*on_redis, "", "raft")]
+        {
+            let mut cluster = start(Role::Queue, first).await;
+            wait_for_success(&cluster, &["queue", "push", other, "x"]).await;
+            restart_with(&mut cluster, old, new);
+            assert_eq!(cluster.node(0).exit_code(EXITS_WITHIN).await, 78);
+            let said = cluster.node(0).logged();
+            assert!(said.contains(&format!("STORE={other} to leave them behind")), "{said}");
+
+            restart_with(&mut cluster, ANCHOR, &format!("STORE={other}\n{ANCHOR}"));
+            wait_for_success(&cluster, &["queue", "list"]).await;
+            cluster.dsctl(&["queue", "show", other]).await.expect(66);
+        }
+    }
 }

@@ -49,32 +49,6 @@ async fn fill_with_follow_ups(queue: &QueueTestClient) -> u64 {
 }
 
 #[tokio::test]
-async fn a_backup_with_redis_replaces_the_queues_of_either_store() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let on_redis = start_on_redis(&redis).await;
-    populate_queue(&on_redis).await;
-    run_queue(&on_redis, "push other x --id saved").await.ok();
-    let file = back_up(&on_redis).await;
-    let shown = on_redis.dsctl(&["restore", &file, "--dry-run", "-o", "json"]).await.ok();
-    assert!(shown["parts"][0]["part"] == "queue" && shown["parts"][0]["cluster"].is_string());
-
-    for cluster in [&on_redis, &start_on_raft().await] {
-        run_queue(cluster, "push later x").await.ok();
-        run_queue(cluster, "push other x --id later --priority 9").await.ok();
-        assert_eq!(restore(cluster, &file).await, 2_412);
-        assert_export_is_complete(&export(cluster, "restored").await.1);
-        run_queue(cluster, "show later").await.expect(66);
-        let other = QueueTestClient::new(cluster.client("user"), "other");
-        assert_eq!(other.counts().await, [1, 0, 0, 0]);
-        assert_eq!(other.pop_one(LEASE, Duration::ZERO).await.receipt.id.as_str(), "saved");
-    }
-
-    // After Redis has lost its data, the next backup must not replace the one that has the jobs.
-    let empty = Redis::start(RedisPlan::default()).await;
-    start_on_redis(&empty).await.dsctl(&["backup", &file]).await.expect(64);
-}
-
-#[tokio::test]
 async fn a_backup_has_every_job_although_all_keep_moving() {
     let redis = Redis::start(RedisPlan::default()).await;
     let cluster = start_on_redis(&redis).await;
@@ -112,57 +86,6 @@ async fn a_backup_has_every_job_although_all_keep_moving() {
     assert_eq!(ids.len(), 3_000);
     assert_eq!(restore(&cluster, &file).await, 3_000);
     assert_eq!(user.counts().await.iter().sum::<u64>(), 3_000);
-}
-
-#[tokio::test]
-async fn a_backup_has_every_chain_of_jobs_that_moves_between_queues() {
-    const CHAINS: usize = 100;
-    let redis = Redis::start(RedisPlan::default()).await;
-    for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
-        let first = QueueTestClient::new(cluster.client("user"), "a");
-        let last = first.at("z");
-        // This queue is saved between the two others, which gives the chains time to move.
-        first.at("m").create((0..1_000).map(|at| job(&at.to_string(), "other"))).await;
-        let link = |payload| job(&rand::random::<u64>().to_string(), payload);
-        for (queue, chains) in [(&first, 0..CHAINS / 2), (&last, CHAINS / 2..CHAINS)] {
-            queue.create(chains.map(|chain| link(format!("chain {chain}").into_bytes()))).await;
-        }
-        let is_over = Cell::new(false);
-        let work = async |from: &QueueTestClient, to: &QueueTestClient| {
-            while !is_over.get() {
-                let jobs = from.pop(5, LEASE, Duration::from_millis(100)).await;
-                if !jobs.is_empty() {
-                    to.create(jobs.iter().map(|it| link(it.payload.clone()))).await;
-                    from.ack(receipts(&jobs)).await;
-                }
-            }
-        };
-        let backups = async {
-            let mut files = Vec::new();
-            for number in 0..4 {
-                files.push(file_path(&cluster, &format!("{number}.backup")));
-                cluster.dsctl(&["backup", &files[number]]).await.expect(0);
-            }
-            is_over.set(true);
-            files
-        };
-        let (files, (), ()) = tokio::join!(backups, work(&first, &last), work(&last, &first));
-        for file in files {
-            restore(&cluster, &file).await;
-            let mut chains = BTreeSet::new();
-            for queue in [&first, &last] {
-                // A backup from Raft has the leases too.
-                let (leased, _) = queue.peek(State::Leased, 0, 100).await;
-                chains.extend(leased.into_iter().map(|it| it.payload));
-                while let jobs = queue.pop(100, LEASE, Duration::ZERO).await
-                    && !jobs.is_empty()
-                {
-                    chains.extend(jobs.into_iter().map(|it| it.payload));
-                }
-            }
-            assert_eq!(chains.len(), CHAINS, "{file}");
-        }
-    }
 }
 
 #[tokio::test]
@@ -310,29 +233,6 @@ async fn a_backup_with_redis_restores_the_fences() {
 }
 
 #[tokio::test]
-async fn a_queue_keeps_its_pause_while_earlier_queues_are_restored() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start_on_redis(&redis).await;
-    let first = QueueTestClient::new(cluster.client("user"), "a");
-    for thousand in 0..20 {
-        first.create((0..1_000).map(|at| job(&format!("{thousand}-{at}"), "x"))).await;
-    }
-    run_queue(&cluster, "push z x").await.ok();
-    run_queue(&cluster, "pause z").await.ok();
-    let file = back_up(&cluster).await;
-    run_queue(&cluster, "delete a --confirm a").await.ok();
-
-    let mut restoring = dsctl::command(&cluster.endpoints(), &["restore", &file, "--yes"]);
-    let mut restoring = restoring.stdout(Stdio::null()).spawn().unwrap();
-    while first.try_stats().await.is_none_or(|stats| stats.ready == 0)
-        && restoring.try_wait().unwrap().is_none()
-    {}
-    let last = first.at("z").try_stats().await;
-    assert!(restoring.wait().unwrap().success());
-    assert!(last.is_some_and(|stats| stats.paused.is_some()));
-}
-
-#[tokio::test]
 async fn a_backup_from_redis_that_does_not_fit_on_raft_deletes_nothing() {
     let redis = Redis::start(RedisPlan::default()).await;
     let on_redis = start_on_redis(&redis).await;
@@ -346,4 +246,108 @@ async fn a_backup_from_redis_that_does_not_fit_on_raft_deletes_nothing() {
     let run = small.dsctl(&["restore", &file, "--yes"]).await;
     assert!(run.code != 0 && run.stderr.contains("nothing was restored"), "{run}");
     assert_eq!(QueueTestClient::new(small.client("user"), "kept").counts().await, [1, 0, 0, 0]);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_backup_with_redis_replaces_the_queues_of_either_store() {
+        let redis = Redis::start(RedisPlan::default()).await;
+        let on_redis = start_on_redis(&redis).await;
+        populate_queue(&on_redis).await;
+        run_queue(&on_redis, "push other x --id saved").await.ok();
+        let file = back_up(&on_redis).await;
+        let shown = on_redis.dsctl(&["restore", &file, "--dry-run", "-o", "json"]).await.ok();
+        assert!(shown["parts"][0]["part"] == "queue" && shown["parts"][0]["cluster"].is_string());
+
+        for cluster in [&on_redis, &start_on_raft().await] {
+            run_queue(cluster, "push later x").await.ok();
+            run_queue(cluster, "push other x --id later --priority 9").await.ok();
+            assert_eq!(restore(cluster, &file).await, 2_412);
+            assert_export_is_complete(&export(cluster, "restored").await.1);
+            run_queue(cluster, "show later").await.expect(66);
+            let other = QueueTestClient::new(cluster.client("user"), "other");
+            assert_eq!(other.counts().await, [1, 0, 0, 0]);
+            assert_eq!(other.pop_one(LEASE, Duration::ZERO).await.receipt.id.as_str(), "saved");
+        }
+
+        // After Redis has lost its data, the next backup must not replace the one that has the jobs.
+        let empty = Redis::start(RedisPlan::default()).await;
+        start_on_redis(&empty).await.dsctl(&["backup", &file]).await.expect(64);
+    }
+
+    #[tokio::test]
+    async fn a_backup_has_every_chain_of_jobs_that_moves_between_queues() {
+        const CHAINS: usize = 100;
+        let redis = Redis::start(RedisPlan::default()).await;
+        for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
+            let first = QueueTestClient::new(cluster.client("user"), "a");
+            let last = first.at("z");
+            // This queue is saved between the two others, which gives the chains time to move.
+            first.at("m").create((0..1_000).map(|at| job(&at.to_string(), "other"))).await;
+            let link = |payload| job(&rand::random::<u64>().to_string(), payload);
+            for (queue, chains) in [(&first, 0..CHAINS / 2), (&last, CHAINS / 2..CHAINS)] {
+                queue.create(chains.map(|chain| link(format!("chain {chain}").into_bytes()))).await;
+            }
+            let is_over = Cell::new(false);
+            let work = async |from: &QueueTestClient, to: &QueueTestClient| {
+                while !is_over.get() {
+                    let jobs = from.pop(5, LEASE, Duration::from_millis(100)).await;
+                    if !jobs.is_empty() {
+                        to.create(jobs.iter().map(|it| link(it.payload.clone()))).await;
+                        from.ack(receipts(&jobs)).await;
+                    }
+                }
+            };
+            let backups = async {
+                let mut files = Vec::new();
+                for number in 0..4 {
+                    files.push(file_path(&cluster, &format!("{number}.backup")));
+                    cluster.dsctl(&["backup", &files[number]]).await.expect(0);
+                }
+                is_over.set(true);
+                files
+            };
+            let (files, (), ()) = tokio::join!(backups, work(&first, &last), work(&last, &first));
+            for file in files {
+                restore(&cluster, &file).await;
+                let mut chains = BTreeSet::new();
+                for queue in [&first, &last] {
+                    // A backup from Raft has the leases too.
+                    let (leased, _) = queue.peek(State::Leased, 0, 100).await;
+                    chains.extend(leased.into_iter().map(|it| it.payload));
+                    while let jobs = queue.pop(100, LEASE, Duration::ZERO).await
+                        && !jobs.is_empty()
+                    {
+                        chains.extend(jobs.into_iter().map(|it| it.payload));
+                    }
+                }
+                assert_eq!(chains.len(), CHAINS, "{file}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_queue_keeps_its_pause_while_earlier_queues_are_restored() {
+        let redis = Redis::start(RedisPlan::default()).await;
+        let cluster = start_on_redis(&redis).await;
+        let first = QueueTestClient::new(cluster.client("user"), "a");
+        for thousand in 0..20 {
+            first.create((0..1_000).map(|at| job(&format!("{thousand}-{at}"), "x"))).await;
+        }
+        run_queue(&cluster, "push z x").await.ok();
+        run_queue(&cluster, "pause z").await.ok();
+        let file = back_up(&cluster).await;
+        run_queue(&cluster, "delete a --confirm a").await.ok();
+
+        let mut restoring = dsctl::command(&cluster.endpoints(), &["restore", &file, "--yes"]);
+        let mut restoring = restoring.stdout(Stdio::null()).spawn().unwrap();
+        while first.try_stats().await.is_none_or(|stats| stats.ready == 0)
+            && restoring.try_wait().unwrap().is_none()
+        {}
+        let last = first.at("z").try_stats().await;
+        assert!(restoring.wait().unwrap().success());
+        assert!(last.is_some_and(|stats| stats.paused.is_some()));
+    }
 }

@@ -170,49 +170,6 @@ async fn the_end_of_a_push_by_sigint_reports_how_many_jobs_were_pushed() {
 }
 
 #[tokio::test]
-async fn unmet_durability_exits_69_but_the_jobs_are_stored() {
-    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
-    let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
-    let mut cluster = Cluster::prepare(plan);
-    cluster.spawn_all().await;
-    wait_for_ring(&cluster, 1).await;
-    let replica = Redis::start(replica_of(redis.port())).await;
-    // The node only notices the replica at its next periodic check.
-    cluster
-        .wait_until("a push that a replica has", async || {
-            let run = run_queue(&cluster, &["push", "seen", "x", "--durability", "replica"]).await;
-            (run.code == 0).then(|| assert_eq!(run.json()["durability"], "replica"))
-        })
-        .await;
-    replica.suspend();
-    let one = run_queue(&cluster, &["push", "q", "x", "--durability", "replica"]).await;
-    let document = one.expect(69).json();
-    assert_eq!((&document["kind"], &document["status"]), (&"QueuePush".into(), &"created".into()));
-    let reached = string_field(&document, "durability").to_owned();
-    let note = format!("--durability replica was not reached, only {reached}");
-    assert!(one.stderr.contains(&note), "{one}");
-    assert!(one.stderr.contains("the request was carried out"), "{one}");
-    let words = ["push", "q", "--jsonl", "--durability", "replica"];
-    let many = run_queue_with_stdin(&cluster, &words, TWO_VALID_LINES).await;
-    assert_eq!(many.expect(69).json()["pushed"], 2);
-    assert!(many.stderr.contains("--durability replica was not reached"), "{many}");
-    assert_eq!(ready_count(&cluster).await, 3);
-    run_queue(&cluster, &["push", "q", "x", "--durability", "memory"]).await.ok();
-    replica.resume();
-    // A retry with the same request id waits for the replica again.
-    let id = one.stderr.split("--request-id ").nth(1).unwrap().split(' ').next().unwrap();
-    let words = ["push", "q", "x", "--durability", "replica", "--request-id", id];
-    let again = cluster
-        .wait_until("the replica to be back", async || {
-            let run = run_queue(&cluster, &words).await;
-            (run.code == 0).then(|| run.json())
-        })
-        .await;
-    assert_eq!(again["status"], "created", "it was by the first one");
-}
-
-#[tokio::test]
 async fn missing_queues_and_dead_letters_exit_66_and_are_listed() {
     let cluster = start().await;
     let none = expect_error(&run_queue(&cluster, &["peek", "nosuch"]).await, 66);
@@ -272,25 +229,76 @@ async fn stats_watch_shows_rates_from_the_second_sample() {
     }
 }
 
-/// `--at` is an absolute time, so a slow input must not postpone the job.
-#[tokio::test]
-async fn slow_input_does_not_postpone_an_absolute_due_time() {
-    let cluster = start().await;
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let at = (now + 2).to_string();
-    for (arguments, input) in
-        [(&["push", "q"][..], "late"), (&["push", "q", "--jsonl"], TWO_VALID_LINES)]
-    {
-        let mut slow = std::process::Command::new("sh");
-        slow.args(["-c", "sleep 3; printf %s \"$0\"", input]).stdout(Stdio::piped());
-        let mut slow = slow.spawn().unwrap();
-        let all = [&["queue"], arguments, &["--at", &at, "-o", "json"]].concat();
-        let mut command = dsctl::command(&cluster.endpoints(), &all);
-        command.stdin(Stdio::from(slow.stdout.take().unwrap()));
-        dsctl::run_command(command).await.expect(0);
-        slow.wait().unwrap();
-        let stats = run_queue(&cluster, &["stats", "q"]).await.ok();
-        assert_eq!(stats["delayed"], 0, "{stats:#}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn unmet_durability_exits_69_but_the_jobs_are_stored() {
+        let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+        let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+        let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
+        let mut cluster = Cluster::prepare(plan);
+        cluster.spawn_all().await;
+        wait_for_ring(&cluster, 1).await;
+        let replica = Redis::start(replica_of(redis.port())).await;
+        // The node only notices the replica at its next periodic check.
+        cluster
+            .wait_until("a push that a replica has", async || {
+                let run =
+                    run_queue(&cluster, &["push", "seen", "x", "--durability", "replica"]).await;
+                (run.code == 0).then(|| assert_eq!(run.json()["durability"], "replica"))
+            })
+            .await;
+        replica.suspend();
+        let one = run_queue(&cluster, &["push", "q", "x", "--durability", "replica"]).await;
+        let document = one.expect(69).json();
+        assert_eq!(
+            (&document["kind"], &document["status"]),
+            (&"QueuePush".into(), &"created".into())
+        );
+        let reached = string_field(&document, "durability").to_owned();
+        let note = format!("--durability replica was not reached, only {reached}");
+        assert!(one.stderr.contains(&note), "{one}");
+        assert!(one.stderr.contains("the request was carried out"), "{one}");
+        let words = ["push", "q", "--jsonl", "--durability", "replica"];
+        let many = run_queue_with_stdin(&cluster, &words, TWO_VALID_LINES).await;
+        assert_eq!(many.expect(69).json()["pushed"], 2);
+        assert!(many.stderr.contains("--durability replica was not reached"), "{many}");
+        assert_eq!(ready_count(&cluster).await, 3);
+        run_queue(&cluster, &["push", "q", "x", "--durability", "memory"]).await.ok();
+        replica.resume();
+        // A retry with the same request id waits for the replica again.
+        let id = one.stderr.split("--request-id ").nth(1).unwrap().split(' ').next().unwrap();
+        let words = ["push", "q", "x", "--durability", "replica", "--request-id", id];
+        let again = cluster
+            .wait_until("the replica to be back", async || {
+                let run = run_queue(&cluster, &words).await;
+                (run.code == 0).then(|| run.json())
+            })
+            .await;
+        assert_eq!(again["status"], "created", "it was by the first one");
     }
-    assert_eq!(ready_count(&cluster).await, 3);
+
+    /// `--at` is an absolute time, so a slow input must not postpone the job.
+    #[tokio::test]
+    async fn slow_input_does_not_postpone_an_absolute_due_time() {
+        let cluster = start().await;
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let at = (now + 2).to_string();
+        for (arguments, input) in
+            [(&["push", "q"][..], "late"), (&["push", "q", "--jsonl"], TWO_VALID_LINES)]
+        {
+            let mut slow = std::process::Command::new("sh");
+            slow.args(["-c", "sleep 3; printf %s \"$0\"", input]).stdout(Stdio::piped());
+            let mut slow = slow.spawn().unwrap();
+            let all = [&["queue"], arguments, &["--at", &at, "-o", "json"]].concat();
+            let mut command = dsctl::command(&cluster.endpoints(), &all);
+            command.stdin(Stdio::from(slow.stdout.take().unwrap()));
+            dsctl::run_command(command).await.expect(0);
+            slow.wait().unwrap();
+            let stats = run_queue(&cluster, &["stats", "q"]).await.ok();
+            assert_eq!(stats["delayed"], 0, "{stats:#}");
+        }
+        assert_eq!(ready_count(&cluster).await, 3);
+    }
 }

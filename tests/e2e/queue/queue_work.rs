@@ -109,18 +109,6 @@ async fn a_command_that_cannot_start_costs_no_attempt() {
     assert_eq!(peeked.pointer("/items/0/attempts"), Some(&0.into()));
 }
 
-#[tokio::test]
-async fn the_lease_is_renewed_while_the_command_runs() {
-    let cluster = start().await;
-    push(&cluster, "a", &[]).await;
-    let options = ["--lease", "3s", "--max-jobs", "1", "--", "sleep", "5"];
-    cluster.dsctl(&[&["queue", "work", "q"], &options[..]].concat()).await.expect(0);
-    let left = stats(&cluster).await;
-    let totals = &left["totals"];
-    assert_eq!((&totals["delivered"], &totals["expired"]), (&1.into(), &0.into()), "{left:#}");
-    assert_eq!(totals["acked"], 1);
-}
-
 /// A worker is suspended while it polls, and is assigned a job. The lease expires, and another
 /// worker runs the job.
 #[tokio::test]
@@ -406,5 +394,17 @@ mod long {
         let shown = cluster.dsctl(&["queue", "dlq", "show", "q", "panic", "-o", "json"]).await.ok();
         let said = shown.pointer("/errors/0").and_then(Value::as_str).unwrap();
         assert_eq!(said, "the handler panicked: of the handler");
+    }
+
+    #[tokio::test]
+    async fn the_lease_is_renewed_while_the_command_runs() {
+        let cluster = start().await;
+        push(&cluster, "a", &[]).await;
+        let options = ["--lease", "3s", "--max-jobs", "1", "--", "sleep", "5"];
+        cluster.dsctl(&[&["queue", "work", "q"], &options[..]].concat()).await.expect(0);
+        let left = stats(&cluster).await;
+        let totals = &left["totals"];
+        assert_eq!((&totals["delivered"], &totals["expired"]), (&1.into(), &0.into()), "{left:#}");
+        assert_eq!(totals["acked"], 1);
     }
 }

@@ -151,27 +151,6 @@ async fn a_node_exits_78_on_an_unsafe_redis_or_a_duplicate_node_id() {
     assert!(log.contains("NODE_ID node-queue-1 is in use by a running node"), "{log}");
 }
 
-/// A stopping node must end waiting pops whether it owns the queue or forwards them, and whichever
-/// node takes over.
-#[tokio::test]
-async fn a_stopping_node_ends_waiting_pops_with_an_error() {
-    let redis = Redis::start(durable_redis_plan()).await;
-    let mut cluster = start(&redis, 3).await;
-    for at in 0..2 {
-        // The gauge is updated periodically, so it may still count the previous pop.
-        wait_for_pops(&cluster.nodes[at..], 0).await;
-        let waiting = tokio::spawn(blocking_pop_at(cluster.node(at).listen.clone()));
-        wait_for_pops(&cluster.nodes[at..], 1).await;
-        // The gauge also counts a pop whose first attempt is still in flight.
-        sleep(Duration::from_millis(500)).await;
-        cluster.node(at).signal(Signal::TERM);
-        let fault = waiting.await.unwrap().unwrap_err();
-        assert!(fault.message.contains("stopping"), "{at}: {fault:?}");
-        assert_eq!(fault.effect, Effect::None);
-        assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
-    }
-}
-
 /// Sends a blocking pop to the node at `address` only, on a dedicated connection.
 async fn blocking_pop_at(address: String) -> Result<QueueReply, Fault> {
     let hail = test_client_hello(Plane::Client);
@@ -234,5 +213,26 @@ mod long {
         let begun = Instant::now();
         assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
         assert_within(begun.elapsed(), Duration::from_secs(3));
+    }
+
+    /// A stopping node must end waiting pops whether it owns the queue or forwards them, and whichever
+    /// node takes over.
+    #[tokio::test]
+    async fn a_stopping_node_ends_waiting_pops_with_an_error() {
+        let redis = Redis::start(durable_redis_plan()).await;
+        let mut cluster = start(&redis, 3).await;
+        for at in 0..2 {
+            // The gauge is updated periodically, so it may still count the previous pop.
+            wait_for_pops(&cluster.nodes[at..], 0).await;
+            let waiting = tokio::spawn(blocking_pop_at(cluster.node(at).listen.clone()));
+            wait_for_pops(&cluster.nodes[at..], 1).await;
+            // The gauge also counts a pop whose first attempt is still in flight.
+            sleep(Duration::from_millis(500)).await;
+            cluster.node(at).signal(Signal::TERM);
+            let fault = waiting.await.unwrap().unwrap_err();
+            assert!(fault.message.contains("stopping"), "{at}: {fault:?}");
+            assert_eq!(fault.effect, Effect::None);
+            assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
+        }
     }
 }

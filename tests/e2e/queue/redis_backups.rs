@@ -280,35 +280,6 @@ async fn move_is_refused_if_the_new_server_restarted_and_stopped_replicating() {
     assert_eq!(get(&new).as_deref(), Some("last"));
 }
 
-#[tokio::test]
-async fn move_fails_safely_without_permissions_or_the_right_password() {
-    let (old, new) = (start_redis(&[]).await, start_redis(&[]).await);
-    set(&old, "first");
-    for redis in [&old, &new] {
-        run_redis_command(redis, "ACL SETUSER dsync on >word ~* +@all -@admin -@dangerous +info");
-        run_redis_command(redis, "ACL SETUSER admin on >word ~* &* +@all");
-        run_redis_command(redis, "CONFIG SET masteruser admin");
-        run_redis_command(redis, "CONFIG SET masterauth wrong");
-    }
-    let step = |verb, user, timeout| {
-        let mut step = migration_command(verb, &old, &new);
-        step.args(["--user", user]).env("REDISCLI_AUTH", "word").env("TIMEOUT", timeout);
-        step
-    };
-    assert_exits(&mut step("follow", "dsync", "60"), 1, "needs +@admin");
-    assert_exits(&mut step("follow", "admin", "1"), 1, "masterauth");
-    run_redis_command(&new, "CONFIG SET masterauth word");
-    assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
-    assert_exits(&mut step("move", "dsync", "60"), 1, "refuses FAILOVER");
-    assert_exits(&mut step("move", "admin", "2"), 1, "was not shut down");
-    assert!(is_master(&old) && !is_master(&new));
-    set(&old, "last");
-    run_redis_command(&old, "CONFIG SET masterauth word");
-    assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
-    assert_exits(&mut step("move", "admin", "60"), 0, "is shut down");
-    assert_eq!(get(&new).as_deref(), Some("last"));
-}
-
 mod long {
     use super::*;
 
@@ -352,5 +323,37 @@ mod long {
         }
         redis.restart().await;
         assert_eq!(get(&redis).as_deref(), Some("live"));
+    }
+
+    #[tokio::test]
+    async fn move_fails_safely_without_permissions_or_the_right_password() {
+        let (old, new) = (start_redis(&[]).await, start_redis(&[]).await);
+        set(&old, "first");
+        for redis in [&old, &new] {
+            run_redis_command(
+                redis,
+                "ACL SETUSER dsync on >word ~* +@all -@admin -@dangerous +info",
+            );
+            run_redis_command(redis, "ACL SETUSER admin on >word ~* &* +@all");
+            run_redis_command(redis, "CONFIG SET masteruser admin");
+            run_redis_command(redis, "CONFIG SET masterauth wrong");
+        }
+        let step = |verb, user, timeout| {
+            let mut step = migration_command(verb, &old, &new);
+            step.args(["--user", user]).env("REDISCLI_AUTH", "word").env("TIMEOUT", timeout);
+            step
+        };
+        assert_exits(&mut step("follow", "dsync", "60"), 1, "needs +@admin");
+        assert_exits(&mut step("follow", "admin", "1"), 1, "masterauth");
+        run_redis_command(&new, "CONFIG SET masterauth word");
+        assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
+        assert_exits(&mut step("move", "dsync", "60"), 1, "refuses FAILOVER");
+        assert_exits(&mut step("move", "admin", "2"), 1, "was not shut down");
+        assert!(is_master(&old) && !is_master(&new));
+        set(&old, "last");
+        run_redis_command(&old, "CONFIG SET masterauth word");
+        assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
+        assert_exits(&mut step("move", "admin", "60"), 0, "is shut down");
+        assert_eq!(get(&new).as_deref(), Some("last"));
     }
 }

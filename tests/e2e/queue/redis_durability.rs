@@ -180,38 +180,6 @@ async fn fsync_is_not_assumed_when_the_config_command_is_hidden() {
 }
 
 #[tokio::test]
-async fn a_changed_appendfsync_setting_takes_effect_immediately() {
-    let traced = Traced::start(&["--appendfsync", "always"]).await;
-    assert!(!traced.push_staggered("always").await.confirmed.is_empty());
-    traced.command(&["CONFIG", "SET", "appendfsync", "everysec"]).unwrap();
-    traced.push_staggered("everysec").await;
-    traced.command(&["CONFIG", "SET", "appendfsync", "no"]).unwrap();
-    traced.push("no", 4, 1, Duration::ZERO).await;
-    traced.command(&["CONFIG", "SET", "appendfsync", "always"]).unwrap();
-    let again = async || traced.push("again", 1, 1, Duration::ZERO).await.confirmed.pop();
-    traced.cluster.wait_until("a push that is confirmed again", again).await;
-}
-
-/// An AOF rewrite closes one file and starts the next.
-#[tokio::test]
-async fn aof_rewrites_do_not_cause_early_fsync_confirmations() {
-    let case = async |policy| {
-        let traced = Traced::start(&["--appendfsync", policy]).await;
-        let rewrites = async {
-            for _ in 0..3 {
-                sleep(Duration::from_millis(600)).await;
-                // Redis rejects this command while the previous rewrite is still running.
-                traced.command(&["BGREWRITEAOF"]).ok();
-            }
-        };
-        tokio::join!(traced.push_staggered("during"), rewrites);
-        let after = traced.push("after", 4, 1, Duration::ZERO).await;
-        assert_eq!(after.confirmed.is_empty(), policy == "everysec" && !traced.has_waitaof());
-    };
-    join_all(["always", "everysec"].map(case)).await;
-}
-
-#[tokio::test]
 async fn nothing_is_confirmed_while_a_snapshot_suspends_the_syncs() {
     let case = async |policy| {
         let traced =
@@ -248,45 +216,6 @@ async fn fsync_is_not_confirmed_until_a_new_aof_is_complete() {
 }
 
 #[tokio::test]
-async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let replica = Redis::start(replica_of(redis.port())).await;
-    let cluster = start(1, redis_settings(&redis)).await;
-    let push = async |queue: String| {
-        let push = Command::push(vec![job("a", "")]);
-        let done =
-            queue_client(&cluster, &queue).try_execute(push, NONE, Some(Durability::Replica)).await;
-        done.map(|(_, reached)| reached)
-    };
-    let is_ready = async || {
-        let reached = push("first".to_owned()).await;
-        (connected_replica_count(redis.port()) == 1 && reached == Ok(Durability::Replica))
-            .then_some(())
-    };
-    cluster.wait_until("the replica to be in step", is_ready).await;
-    let has = |server: &Redis, queue: &str| {
-        let mut keys = redis::cmd("KEYS");
-        let keys = keys.arg(format!("*{queue}*")).query::<Vec<String>>(&mut server.connection());
-        !keys.unwrap().is_empty()
-    };
-    replica.suspend();
-    assert_eq!(push("frozen".to_owned()).await, Ok(Durability::Memory));
-    let before = count_command_calls(&redis, "wait");
-    let queues: Vec<String> = (0..32).map(|number| format!("the-{number}-queue")).collect();
-    let thaw = async {
-        let are_stored = async || queues.iter().all(|queue| has(&redis, queue)).then_some(());
-        cluster.wait_until("all pushes to wait for the replica", are_stored).await;
-        replica.resume();
-    };
-    let (reached, ()) = tokio::join!(join_all(queues.iter().cloned().map(push)), thaw);
-    let is_confirmed = |(queue, reached)| (reached == Ok(Durability::Replica)).then_some(queue);
-    let confirmed: Vec<&String> = queues.iter().zip(reached).filter_map(is_confirmed).collect();
-    assert!(confirmed.iter().all(|queue| has(&replica, queue)), "{confirmed:?}");
-    let waits = count_command_calls(&redis, "wait") - before;
-    assert!(waits < confirmed.len(), "{waits} waits for {confirmed:?}");
-}
-
-#[tokio::test]
 async fn log_and_doctor_report_the_actual_redis_or_valkey_version() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let cluster = start(1, redis_settings(&redis)).await;
@@ -297,4 +226,81 @@ async fn log_and_doctor_report_the_actual_redis_or_valkey_version() {
     let report = cluster.dsctl(&["doctor", "cluster", "redis", "-o", "json"]).await;
     let named = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
     assert!(report.stdout.contains(&format!("Redis{named} answers all")), "{report}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_changed_appendfsync_setting_takes_effect_immediately() {
+        let traced = Traced::start(&["--appendfsync", "always"]).await;
+        assert!(!traced.push_staggered("always").await.confirmed.is_empty());
+        traced.command(&["CONFIG", "SET", "appendfsync", "everysec"]).unwrap();
+        traced.push_staggered("everysec").await;
+        traced.command(&["CONFIG", "SET", "appendfsync", "no"]).unwrap();
+        traced.push("no", 4, 1, Duration::ZERO).await;
+        traced.command(&["CONFIG", "SET", "appendfsync", "always"]).unwrap();
+        let again = async || traced.push("again", 1, 1, Duration::ZERO).await.confirmed.pop();
+        traced.cluster.wait_until("a push that is confirmed again", again).await;
+    }
+
+    /// An AOF rewrite closes one file and starts the next.
+    #[tokio::test]
+    async fn aof_rewrites_do_not_cause_early_fsync_confirmations() {
+        let case = async |policy| {
+            let traced = Traced::start(&["--appendfsync", policy]).await;
+            let rewrites = async {
+                for _ in 0..3 {
+                    sleep(Duration::from_millis(600)).await;
+                    // Redis rejects this command while the previous rewrite is still running.
+                    traced.command(&["BGREWRITEAOF"]).ok();
+                }
+            };
+            tokio::join!(traced.push_staggered("during"), rewrites);
+            let after = traced.push("after", 4, 1, Duration::ZERO).await;
+            assert_eq!(after.confirmed.is_empty(), policy == "everysec" && !traced.has_waitaof());
+        };
+        join_all(["always", "everysec"].map(case)).await;
+    }
+
+    #[tokio::test]
+    async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
+        let redis = Redis::start(RedisPlan::default()).await;
+        let replica = Redis::start(replica_of(redis.port())).await;
+        let cluster = start(1, redis_settings(&redis)).await;
+        let push = async |queue: String| {
+            let push = Command::push(vec![job("a", "")]);
+            let done = queue_client(&cluster, &queue)
+                .try_execute(push, NONE, Some(Durability::Replica))
+                .await;
+            done.map(|(_, reached)| reached)
+        };
+        let is_ready = async || {
+            let reached = push("first".to_owned()).await;
+            (connected_replica_count(redis.port()) == 1 && reached == Ok(Durability::Replica))
+                .then_some(())
+        };
+        cluster.wait_until("the replica to be in step", is_ready).await;
+        let has = |server: &Redis, queue: &str| {
+            let mut keys = redis::cmd("KEYS");
+            let keys =
+                keys.arg(format!("*{queue}*")).query::<Vec<String>>(&mut server.connection());
+            !keys.unwrap().is_empty()
+        };
+        replica.suspend();
+        assert_eq!(push("frozen".to_owned()).await, Ok(Durability::Memory));
+        let before = count_command_calls(&redis, "wait");
+        let queues: Vec<String> = (0..32).map(|number| format!("the-{number}-queue")).collect();
+        let thaw = async {
+            let are_stored = async || queues.iter().all(|queue| has(&redis, queue)).then_some(());
+            cluster.wait_until("all pushes to wait for the replica", are_stored).await;
+            replica.resume();
+        };
+        let (reached, ()) = tokio::join!(join_all(queues.iter().cloned().map(push)), thaw);
+        let is_confirmed = |(queue, reached)| (reached == Ok(Durability::Replica)).then_some(queue);
+        let confirmed: Vec<&String> = queues.iter().zip(reached).filter_map(is_confirmed).collect();
+        assert!(confirmed.iter().all(|queue| has(&replica, queue)), "{confirmed:?}");
+        let waits = count_command_calls(&redis, "wait") - before;
+        assert!(waits < confirmed.len(), "{waits} waits for {confirmed:?}");
+    }
 }

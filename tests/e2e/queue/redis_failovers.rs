@@ -72,34 +72,6 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
     assert_eq!(taken.len(), different.len(), "jobs were delivered twice");
 }
 
-/// A node that is restarted after the seed has died must find the cluster too, and so must the
-/// doctor.
-#[tokio::test]
-async fn a_cluster_is_found_when_its_only_seed_is_dead() {
-    let mut shards = Shards::start_with(1, &["--cluster-node-timeout", "1500"]).await;
-    let seed = shards.master_of("dsync:store").unwrap();
-    let mut cluster =
-        start(1, format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[seed].port())).await;
-    let user = find_queue(&cluster, |key| shards.master_of(key) == Some(seed));
-    wait_for_saved_servers(&cluster).await;
-    user.create([job("before", "")]).await;
-    let mut wait = redis::cmd("SET");
-    let mut connection = shards.servers[seed].connection();
-    wait.arg(slot_key(&user)).arg(1).exec(&mut connection).unwrap();
-    redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
-    shards.servers[seed].kill9();
-    for id in ["after", "restarted"] {
-        let push =
-            async || user.try_execute(Command::push(vec![job(id, "")]), NONE, None).await.ok();
-        cluster.wait_until("the replica to take a job", push).await;
-        cluster.kill_all();
-        cluster.spawn_all().await;
-    }
-    assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["before", "after", "restarted"]);
-    let seen = cluster.dsctl(&["doctor", "cluster", "redis"]).await;
-    assert_eq!(seen.code, 0, "{seen:?}");
-}
-
 mod long {
     use super::*;
 
@@ -236,5 +208,33 @@ mod long {
         assert!(report.stdout.contains("--cluster fix"), "{report}");
         shards.move_slot(&slot_key(&user)).await;
         assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["a"]);
+    }
+
+    /// A node that is restarted after the seed has died must find the cluster too, and so must the
+    /// doctor.
+    #[tokio::test]
+    async fn a_cluster_is_found_when_its_only_seed_is_dead() {
+        let mut shards = Shards::start_with(1, &["--cluster-node-timeout", "1500"]).await;
+        let seed = shards.master_of("dsync:store").unwrap();
+        let mut cluster =
+            start(1, format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[seed].port())).await;
+        let user = find_queue(&cluster, |key| shards.master_of(key) == Some(seed));
+        wait_for_saved_servers(&cluster).await;
+        user.create([job("before", "")]).await;
+        let mut wait = redis::cmd("SET");
+        let mut connection = shards.servers[seed].connection();
+        wait.arg(slot_key(&user)).arg(1).exec(&mut connection).unwrap();
+        redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
+        shards.servers[seed].kill9();
+        for id in ["after", "restarted"] {
+            let push =
+                async || user.try_execute(Command::push(vec![job(id, "")]), NONE, None).await.ok();
+            cluster.wait_until("the replica to take a job", push).await;
+            cluster.kill_all();
+            cluster.spawn_all().await;
+        }
+        assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["before", "after", "restarted"]);
+        let seen = cluster.dsctl(&["doctor", "cluster", "redis"]).await;
+        assert_eq!(seen.code, 0, "{seen:?}");
     }
 }

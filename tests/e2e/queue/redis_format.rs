@@ -137,36 +137,6 @@ async fn upgrade_keeps_all_jobs(servers: &[Redis], lines: String, format: Format
     wait_until_raised(&cluster, servers, Format::LATEST).await;
 }
 
-#[tokio::test]
-async fn an_old_or_half_fenced_store_is_raised_at_startup_and_keeps_all_jobs() {
-    for format in [Format::FIRST, Format(5), Format::OLDEST_SERVED] {
-        let servers = [Redis::start(RedisPlan::default()).await];
-        upgrade_keeps_all_jobs(&servers, settings(&servers[0]), format).await;
-    }
-}
-
-#[tokio::test]
-async fn an_old_redis_cluster_is_raised_at_startup_and_keeps_all_jobs() {
-    let shards = Shards::start().await;
-    upgrade_keeps_all_jobs(&shards.servers, shards.env_lines(), Format(3)).await;
-}
-
-#[tokio::test]
-async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_again() {
-    let servers = [Redis::start(RedisPlan::default()).await];
-    let cluster = start(1, settings(&servers[0])).await;
-    let held = fill_queues(&cluster).await;
-    cluster.nodes[0].signal(rustix::process::Signal::STOP);
-    downgrade(&servers, Format(2), 1);
-    cluster.nodes[0].signal(rustix::process::Signal::CONT);
-    wait_until_raised(&cluster, &servers, Format::LATEST).await;
-    assert_jobs_are_kept(&cluster, held).await;
-
-    query(&servers, &["FLUSHALL"]);
-    queue_client(&cluster, 0).create([job("new", "x")]).await;
-    wait_until_raised(&cluster, &servers, Format::LATEST).await;
-}
-
 /// One master of a Redis Cluster can lose its fences while another keeps the record of them.
 #[tokio::test]
 async fn keys_are_fenced_again_although_the_fence_is_recorded_as_complete() {
@@ -216,37 +186,75 @@ fn describe_store(servers: &[Redis]) -> Reply {
     eval(servers, script, &Call { keys: Vec::new(), args: Vec::new() })
 }
 
-#[tokio::test]
-async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
-    let request: &[&str] = &["queue", "push", "mail", "x"];
-    let servers = [Redis::start(RedisPlan::default()).await];
-    query(&servers, &["SET", "dsync:store", "7"]);
-    downgrade(&servers, Format(6), 1);
-    store_old_cache_heartbeat(&servers);
-    send_old_queue_heartbeat(&servers);
-    let before = describe_store(&servers);
+mod long {
+    use super::*;
 
-    let cluster = start(1, settings(&servers[0])).await;
-    let node = &cluster.nodes[0];
-    let both = "stopped: old-cache (cache node at 127.0.0.1:1), old-queue (queue node at";
-    node.wait_until_logged(both).await;
-    // The old queue node sends no more heartbeats, as if it was killed.
-    let one = "upgraded or stopped: old-cache (cache node at 127.0.0.1:1)";
-    let is_logged = async || (node.logged().matches(one).count() > 1).then_some(());
-    cluster.wait_until("the queue node to count as stopped", is_logged).await;
+    #[tokio::test]
+    async fn an_old_or_half_fenced_store_is_raised_at_startup_and_keeps_all_jobs() {
+        for format in [Format::FIRST, Format(5), Format::OLDEST_SERVED] {
+            let servers = [Redis::start(RedisPlan::default()).await];
+            upgrade_keeps_all_jobs(&servers, settings(&servers[0]), format).await;
+        }
+    }
 
-    let refused = cluster.dsctl(&[request, &["--timeout", "2s"]].concat()).await;
-    assert!(refused.code != 0 && refused.to_string().contains(one), "{refused}");
-    let doctor = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await;
-    assert!(doctor.code != 0 && doctor.to_string().contains(one), "{doctor}");
-    let readiness = http_get(&node.metrics, "/readyz").await;
-    assert!(readiness.contains("503") && readiness.contains(one), "{readiness}");
-    let logged = node.logged();
-    assert_eq!(logged.lines().filter(|line| line.contains("redis-lost")).count(), 2, "{logged}");
-    assert_eq!(describe_store(&servers), before);
+    #[tokio::test]
+    async fn an_old_redis_cluster_is_raised_at_startup_and_keeps_all_jobs() {
+        let shards = Shards::start().await;
+        upgrade_keeps_all_jobs(&shards.servers, shards.env_lines(), Format(3)).await;
+    }
 
-    send::<()>(&servers, redis::cmd("HDEL").arg(CACHE_HEARTBEATS).arg("old-cache"));
-    wait_until_raised(&cluster, &servers, Format::OLDEST_SERVED).await;
-    wait_until_up(&cluster).await;
-    cluster.dsctl(request).await.expect(0);
+    #[tokio::test]
+    async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_again() {
+        let servers = [Redis::start(RedisPlan::default()).await];
+        let cluster = start(1, settings(&servers[0])).await;
+        let held = fill_queues(&cluster).await;
+        cluster.nodes[0].signal(rustix::process::Signal::STOP);
+        downgrade(&servers, Format(2), 1);
+        cluster.nodes[0].signal(rustix::process::Signal::CONT);
+        wait_until_raised(&cluster, &servers, Format::LATEST).await;
+        assert_jobs_are_kept(&cluster, held).await;
+
+        query(&servers, &["FLUSHALL"]);
+        queue_client(&cluster, 0).create([job("new", "x")]).await;
+        wait_until_raised(&cluster, &servers, Format::LATEST).await;
+    }
+
+    #[tokio::test]
+    async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
+        let request: &[&str] = &["queue", "push", "mail", "x"];
+        let servers = [Redis::start(RedisPlan::default()).await];
+        query(&servers, &["SET", "dsync:store", "7"]);
+        downgrade(&servers, Format(6), 1);
+        store_old_cache_heartbeat(&servers);
+        send_old_queue_heartbeat(&servers);
+        let before = describe_store(&servers);
+
+        let cluster = start(1, settings(&servers[0])).await;
+        let node = &cluster.nodes[0];
+        let both = "stopped: old-cache (cache node at 127.0.0.1:1), old-queue (queue node at";
+        node.wait_until_logged(both).await;
+        // The old queue node sends no more heartbeats, as if it was killed.
+        let one = "upgraded or stopped: old-cache (cache node at 127.0.0.1:1)";
+        let is_logged = async || (node.logged().matches(one).count() > 1).then_some(());
+        cluster.wait_until("the queue node to count as stopped", is_logged).await;
+
+        let refused = cluster.dsctl(&[request, &["--timeout", "2s"]].concat()).await;
+        assert!(refused.code != 0 && refused.to_string().contains(one), "{refused}");
+        let doctor = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await;
+        assert!(doctor.code != 0 && doctor.to_string().contains(one), "{doctor}");
+        let readiness = http_get(&node.metrics, "/readyz").await;
+        assert!(readiness.contains("503") && readiness.contains(one), "{readiness}");
+        let logged = node.logged();
+        assert_eq!(
+            logged.lines().filter(|line| line.contains("redis-lost")).count(),
+            2,
+            "{logged}"
+        );
+        assert_eq!(describe_store(&servers), before);
+
+        send::<()>(&servers, redis::cmd("HDEL").arg(CACHE_HEARTBEATS).arg("old-cache"));
+        wait_until_raised(&cluster, &servers, Format::OLDEST_SERVED).await;
+        wait_until_up(&cluster).await;
+        cluster.dsctl(request).await.expect(0);
+    }
 }

@@ -98,63 +98,6 @@ async fn data_loss_is_detected_even_after_redis_gets_a_new_store_id() {
     cluster.wait_until("the node to miss the data", missed).await;
 }
 
-/// The nodes have only the ACL rights that the manual documents, and one of their seed addresses is
-/// dead.
-#[tokio::test]
-async fn all_nodes_detect_data_loss_on_each_server_of_a_redis_cluster() {
-    let mut shards = Shards::start().await;
-    let page =
-        fs::read_to_string(root().join("docs/operate/redis.md")).unwrap().replace("\n  ", " ");
-    let rights = page.split('`').find(|code| code.starts_with("ACL SETUSER")).unwrap();
-    for server in &shards.servers {
-        query::<String>(server, rights).unwrap();
-    }
-    let mut gone = Redis::start(RedisPlan::default()).await;
-    gone.kill9();
-    let seeds = format!("REDIS_CLUSTER=127.0.0.1:{},", gone.port());
-    let lines = shards.env_lines().replace("REDIS_CLUSTER=", &seeds);
-    let cluster = start(2, format!("{lines}REDIS_USERNAME=dsync\nREDIS_PASSWORD=SECRET\n")).await;
-
-    let hears = |server: &Redis| {
-        query::<(String, usize)>(server, "PUBSUB NUMSUB dsync:wake").is_ok_and(|(_, some)| some > 0)
-    };
-    cluster
-        .wait_until("the nodes to hear of each other's jobs", async || {
-            shards.servers.iter().any(hears).then_some(())
-        })
-        .await;
-
-    let marked = |server: &Redis| {
-        query::<bool>(server, "EXISTS dsync:marked:{dsync:store}").is_ok_and(|there| there)
-    };
-    let home = async || shards.servers.iter().position(marked);
-    let home = cluster.wait_until("the marks", home).await;
-    // A node that is still writing its initial marks would restore them and hide the loss.
-    wait_for_saved_servers(&cluster).await;
-    let other = (home + 1) % 3;
-    let told = |port: u16| {
-        let words = format!("Redis at 127.0.0.1:{port} {LOST}");
-        cluster.nodes.iter().all(|node| node.logged().contains(&words))
-    };
-    query::<String>(&shards.servers[other], "FLUSHALL").unwrap();
-    let port = shards.servers[other].port();
-    cluster.wait_until("all to miss it", async || told(port).then_some(())).await;
-    let missed = status(&cluster).await.matches(LOST).count();
-    assert_eq!(missed, 2, "of one server by each of two nodes");
-
-    for server in &shards.servers {
-        query::<String>(server, "FLUSHALL").unwrap();
-    }
-    let all = async || shards.servers.iter().all(|one| told(one.port())).then_some(());
-    cluster.wait_until("all to miss all of them", all).await;
-    for server in &mut shards.servers {
-        server.restart().await;
-        query::<String>(server, rights).unwrap();
-    }
-    let none = async || (!status(&cluster).await.contains(LOST)).then_some(());
-    cluster.wait_until("nobody to miss anything", none).await;
-}
-
 /// The node must raise the format again, although Redis refuses most writes.
 #[tokio::test]
 async fn jobs_can_be_popped_from_a_full_redis_restored_to_an_earlier_format() {
@@ -169,4 +112,67 @@ async fn jobs_can_be_popped_from_a_full_redis_restored_to_an_earlier_format() {
     restore.cmd("CONFIG").arg(&["SET", "maxmemory", "1"]);
     restore.cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut redis.connection()).unwrap();
     assert_eq!(user.pop_one(LONG, NONE).await.receipt.id.as_str(), "a");
+}
+
+mod long {
+    use super::*;
+
+    /// The nodes have only the ACL rights that the manual documents, and one of their seed addresses is
+    /// dead.
+    #[tokio::test]
+    async fn all_nodes_detect_data_loss_on_each_server_of_a_redis_cluster() {
+        let mut shards = Shards::start().await;
+        let page =
+            fs::read_to_string(root().join("docs/operate/redis.md")).unwrap().replace("\n  ", " ");
+        let rights = page.split('`').find(|code| code.starts_with("ACL SETUSER")).unwrap();
+        for server in &shards.servers {
+            query::<String>(server, rights).unwrap();
+        }
+        let mut gone = Redis::start(RedisPlan::default()).await;
+        gone.kill9();
+        let seeds = format!("REDIS_CLUSTER=127.0.0.1:{},", gone.port());
+        let lines = shards.env_lines().replace("REDIS_CLUSTER=", &seeds);
+        let cluster =
+            start(2, format!("{lines}REDIS_USERNAME=dsync\nREDIS_PASSWORD=SECRET\n")).await;
+
+        let hears = |server: &Redis| {
+            query::<(String, usize)>(server, "PUBSUB NUMSUB dsync:wake")
+                .is_ok_and(|(_, some)| some > 0)
+        };
+        cluster
+            .wait_until("the nodes to hear of each other's jobs", async || {
+                shards.servers.iter().any(hears).then_some(())
+            })
+            .await;
+
+        let marked = |server: &Redis| {
+            query::<bool>(server, "EXISTS dsync:marked:{dsync:store}").is_ok_and(|there| there)
+        };
+        let home = async || shards.servers.iter().position(marked);
+        let home = cluster.wait_until("the marks", home).await;
+        // A node that is still writing its initial marks would restore them and hide the loss.
+        wait_for_saved_servers(&cluster).await;
+        let other = (home + 1) % 3;
+        let told = |port: u16| {
+            let words = format!("Redis at 127.0.0.1:{port} {LOST}");
+            cluster.nodes.iter().all(|node| node.logged().contains(&words))
+        };
+        query::<String>(&shards.servers[other], "FLUSHALL").unwrap();
+        let port = shards.servers[other].port();
+        cluster.wait_until("all to miss it", async || told(port).then_some(())).await;
+        let missed = status(&cluster).await.matches(LOST).count();
+        assert_eq!(missed, 2, "of one server by each of two nodes");
+
+        for server in &shards.servers {
+            query::<String>(server, "FLUSHALL").unwrap();
+        }
+        let all = async || shards.servers.iter().all(|one| told(one.port())).then_some(());
+        cluster.wait_until("all to miss all of them", all).await;
+        for server in &mut shards.servers {
+            server.restart().await;
+            query::<String>(server, rights).unwrap();
+        }
+        let none = async || (!status(&cluster).await.contains(LOST)).then_some(());
+        cluster.wait_until("nobody to miss anything", none).await;
+    }
 }

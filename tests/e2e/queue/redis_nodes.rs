@@ -105,37 +105,6 @@ async fn lock_and_queue_nodes_forward_requests_to_each_other() {
     assert_eq!(listed.pointer("/holders/0/owner").and_then(|v| v.as_str()), Some("me"));
 }
 
-/// Waiting consumers share their node's connections to Redis.
-#[tokio::test]
-async fn a_thousand_waiting_consumers_cost_few_connections() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start(3, redis_settings(&redis)).await;
-    let mut waiting = Vec::new();
-    for group in 0..20 {
-        let hand = queue_client_at(&cluster, group % 3, &format!("q-{}", group % 4));
-        for _ in 0..50 {
-            let hand = hand.clone();
-            waiting.push(tokio::spawn(async move {
-                let job = hand.pop_one(LONG, Duration::from_secs(20)).await;
-                hand.ack(vec![job.receipt]).await
-            }));
-        }
-    }
-    sleep(Duration::from_secs(4)).await;
-    let mut connection = redis.connection();
-    let list = redis::cmd("CLIENT").arg("LIST").query::<String>(&mut connection).unwrap();
-    let count = list.lines().count() - 1;
-    println!("{count} connections");
-    assert!(count <= 3 * 4, "{count} connections of three nodes:\n{list}");
-    for queue in 0..4 {
-        let user = queue_client_at(&cluster, 1, &format!("q-{queue}"));
-        user.create((0..250).map(|number| job(&number.to_string(), ""))).await;
-    }
-    for one in join_all(waiting).await {
-        assert_eq!(one.unwrap(), [Settled::Done], "one job each");
-    }
-}
-
 /// After Redis restarts without its data, all jobs are gone but the nodes keep serving.
 #[tokio::test]
 async fn nodes_keep_serving_after_redis_loses_all_data() {
@@ -163,4 +132,39 @@ async fn nodes_keep_serving_after_redis_loses_all_data() {
     wait_for_ring(&cluster, 3).await;
     assert_eq!(user.counts().await, [0, 0, 1, 0]);
     user.assert_audit_passes().await;
+}
+
+mod long {
+    use super::*;
+
+    /// Waiting consumers share their node's connections to Redis.
+    #[tokio::test]
+    async fn a_thousand_waiting_consumers_cost_few_connections() {
+        let redis = Redis::start(RedisPlan::default()).await;
+        let cluster = start(3, redis_settings(&redis)).await;
+        let mut waiting = Vec::new();
+        for group in 0..20 {
+            let hand = queue_client_at(&cluster, group % 3, &format!("q-{}", group % 4));
+            for _ in 0..50 {
+                let hand = hand.clone();
+                waiting.push(tokio::spawn(async move {
+                    let job = hand.pop_one(LONG, Duration::from_secs(20)).await;
+                    hand.ack(vec![job.receipt]).await
+                }));
+            }
+        }
+        sleep(Duration::from_secs(4)).await;
+        let mut connection = redis.connection();
+        let list = redis::cmd("CLIENT").arg("LIST").query::<String>(&mut connection).unwrap();
+        let count = list.lines().count() - 1;
+        println!("{count} connections");
+        assert!(count <= 3 * 4, "{count} connections of three nodes:\n{list}");
+        for queue in 0..4 {
+            let user = queue_client_at(&cluster, 1, &format!("q-{queue}"));
+            user.create((0..250).map(|number| job(&number.to_string(), ""))).await;
+        }
+        for one in join_all(waiting).await {
+            assert_eq!(one.unwrap(), [Settled::Done], "one job each");
+        }
+    }
 }

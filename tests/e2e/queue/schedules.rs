@@ -355,30 +355,6 @@ on_both! {
 }
 
 #[tokio::test]
-async fn a_thousand_schedules_catch_up_with_a_day_without_an_election() {
-    let mut nodes = Nodes::start(false).await;
-    let names: Vec<_> = (0..100).map(|n| format!("s{n}")).collect();
-    let all = |nodes: &Nodes| {
-        let queue = |n| Schedules::new(nodes.user.client(), &format!("q{n}")).unwrap();
-        (0..10).map(queue).collect::<Vec<_>>()
-    };
-    for queue in all(&nodes) {
-        let minutely = || Recurring::cron("* * * * *", "Europe/Berlin", Job::new("p"));
-        let added = names.iter().map(|name| queue.add(name, minutely()));
-        futures::future::try_join_all(added).await.unwrap();
-    }
-    nodes.cluster.kill_all();
-    (0..3).for_each(|at| nodes.shift_clock(at, 86_400));
-    nodes.cluster.spawn_all().await;
-    let term = nodes.cluster.wait_for_leader().await.term;
-    let has_caught_up = async || (nodes.event_count("missed").await >= 1_000 * 999).then_some(());
-    nodes.cluster.wait_until("all schedules to catch up", has_caught_up).await;
-    // A loaded machine may cause one election. Schedules that delayed the leader's heartbeats would
-    // cause many.
-    assert!(nodes.cluster.wait_for_leader().await.term <= term + 1);
-}
-
-#[tokio::test]
 async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
@@ -389,4 +365,33 @@ async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let job = Job::new("p");
     cluster.wait_until("the push", async || producer.push(&job).await.ok()).await;
     assert_eq!(user.pop_one(Duration::ZERO, Duration::ZERO).await.payload, b"p");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_thousand_schedules_catch_up_with_a_day_without_an_election() {
+        let mut nodes = Nodes::start(false).await;
+        let names: Vec<_> = (0..100).map(|n| format!("s{n}")).collect();
+        let all = |nodes: &Nodes| {
+            let queue = |n| Schedules::new(nodes.user.client(), &format!("q{n}")).unwrap();
+            (0..10).map(queue).collect::<Vec<_>>()
+        };
+        for queue in all(&nodes) {
+            let minutely = || Recurring::cron("* * * * *", "Europe/Berlin", Job::new("p"));
+            let added = names.iter().map(|name| queue.add(name, minutely()));
+            futures::future::try_join_all(added).await.unwrap();
+        }
+        nodes.cluster.kill_all();
+        (0..3).for_each(|at| nodes.shift_clock(at, 86_400));
+        nodes.cluster.spawn_all().await;
+        let term = nodes.cluster.wait_for_leader().await.term;
+        let has_caught_up =
+            async || (nodes.event_count("missed").await >= 1_000 * 999).then_some(());
+        nodes.cluster.wait_until("all schedules to catch up", has_caught_up).await;
+        // A loaded machine may cause one election. Schedules that delayed the leader's heartbeats would
+        // cause many.
+        assert!(nodes.cluster.wait_for_leader().await.term <= term + 1);
+    }
 }

@@ -107,27 +107,6 @@ async fn a_cluster_switched_to_join_still_replaces_a_wiped_node() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
-    let mut cluster = Cluster::start_alone(Plan { size: 2, ..Plan::default() }).await;
-    let [mut stays, mut away] = [
-        start_queue_node(&mut cluster, &[0]).await,
-        prepare_extra_node(&mut cluster, "node-queue-2", "STORE=raft\n"),
-    ];
-    away.edit_env_file("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
-    away.role = Role::Queue;
-    away.spawn();
-    wait_until_serving(&cluster, &away).await;
-    away.kill();
-    spawn_and_add(&mut cluster, &[1]).await;
-    remove(&mut cluster, &[0]).await;
-    wait_until_serving(&cluster, &stays).await;
-    away.spawn();
-    wait_until_serving(&cluster, &away).await;
-    stays.kill();
-    assert_lock_still_held(&away.listen).await;
-}
-
-#[tokio::test]
 async fn other_roles_do_not_report_a_removed_voter_as_down() {
     let mut cluster = Cluster::start(4).await;
     let queue = start_queue_node(&mut cluster, &[1]).await;
@@ -136,25 +115,6 @@ async fn other_roles_do_not_report_a_removed_voter_as_down() {
     dsctl::run(&queue.listen, &["cluster", "wait", "--for", "all-up", "--timeout", "30s"])
         .await
         .expect(0);
-}
-
-#[tokio::test]
-async fn other_roles_use_a_replacement_cluster_only_after_cluster_accept() {
-    let mut cluster = Cluster::start(1).await;
-    let mut queue = start_queue_node(&mut cluster, &[0]).await;
-    cluster.node(0).kill();
-    cluster.node(0).wipe();
-    cluster.node(0).spawn();
-    cluster.wait_for_leader().await;
-    wait_for_finding(&cluster, &queue.listen, "DS-NET-008").await;
-    let refused = dsctl::run(&queue.listen, &["lock", "acquire", "kept", "--timeout", "1s"]).await;
-    assert!(refused.expect(69).stderr.contains("dsctl cluster accept --role lock"), "{refused}");
-    cluster.dsctl(&["cluster", "accept", "--role", "lock"]).await.expect(0);
-    dsctl::run(&queue.listen, &ACQUIRE_KEPT_LOCK).await.expect(0);
-    queue.kill();
-    queue.spawn();
-    wait_until_serving(&cluster, &queue).await;
-    assert_lock_still_held(&queue.listen).await;
 }
 
 /// Starts three voters, a queue node, and two nodes that wait to be added.
@@ -349,5 +309,49 @@ mod long {
         assert!(has_its_seat(&cluster).await);
         dsctl::run(&others, &["raft", "replace", &name, "--timeout", "30s"]).await.expect(0);
         assert!(!has_its_seat(&cluster).await);
+    }
+
+    #[tokio::test]
+    async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
+        let mut cluster = Cluster::start_alone(Plan { size: 2, ..Plan::default() }).await;
+        let [mut stays, mut away] = [
+            start_queue_node(&mut cluster, &[0]).await,
+            prepare_extra_node(&mut cluster, "node-queue-2", "STORE=raft\n"),
+        ];
+        away.edit_env_file("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
+        away.role = Role::Queue;
+        away.spawn();
+        wait_until_serving(&cluster, &away).await;
+        away.kill();
+        spawn_and_add(&mut cluster, &[1]).await;
+        remove(&mut cluster, &[0]).await;
+        wait_until_serving(&cluster, &stays).await;
+        away.spawn();
+        wait_until_serving(&cluster, &away).await;
+        stays.kill();
+        assert_lock_still_held(&away.listen).await;
+    }
+
+    #[tokio::test]
+    async fn other_roles_use_a_replacement_cluster_only_after_cluster_accept() {
+        let mut cluster = Cluster::start(1).await;
+        let mut queue = start_queue_node(&mut cluster, &[0]).await;
+        cluster.node(0).kill();
+        cluster.node(0).wipe();
+        cluster.node(0).spawn();
+        cluster.wait_for_leader().await;
+        wait_for_finding(&cluster, &queue.listen, "DS-NET-008").await;
+        let refused =
+            dsctl::run(&queue.listen, &["lock", "acquire", "kept", "--timeout", "1s"]).await;
+        assert!(
+            refused.expect(69).stderr.contains("dsctl cluster accept --role lock"),
+            "{refused}"
+        );
+        cluster.dsctl(&["cluster", "accept", "--role", "lock"]).await.expect(0);
+        dsctl::run(&queue.listen, &ACQUIRE_KEPT_LOCK).await.expect(0);
+        queue.kill();
+        queue.spawn();
+        wait_until_serving(&cluster, &queue).await;
+        assert_lock_still_held(&queue.listen).await;
     }
 }

@@ -39,30 +39,6 @@ async fn assert_original_serves(cluster: &mut Cluster) {
     assert!(cluster.node(ORIGINAL).is_running(), "{}", cluster.node(ORIGINAL).tail(5));
 }
 
-#[tokio::test]
-async fn a_copy_refuses_to_start_while_the_original_runs() {
-    let mut cluster = copy_a_stopped_member().await;
-    cluster.node(ORIGINAL).spawn();
-    machines::wait_until_all_roles_serve(&cluster).await;
-    let original = format!("m3, which is running at {}", cluster.nodes[ORIGINAL].listen);
-    // A service manager tries again.
-    for _ in 0..2 {
-        cluster.node(COPY).spawn();
-        assert_eq!(cluster.node(COPY).exit_code(LONG).await, 78);
-        assert!(cluster.node(COPY).tail(3).contains(&original), "{}", cluster.node(COPY).tail(3));
-    }
-    assert_original_serves(&mut cluster).await;
-}
-
-#[tokio::test]
-async fn a_copy_replaces_an_original_that_has_stopped() {
-    let mut cluster = copy_a_stopped_member().await;
-    cluster.node(COPY).spawn();
-    cluster.node(0).kill();
-    machines::put(&cluster, "after").await;
-    assert_eq!(machines::has(&cluster, "before").await, [true; 3]);
-}
-
 mod long {
     use super::*;
 
@@ -85,5 +61,33 @@ mod long {
         cluster.node(COPY).signal(Signal::CONT);
         assert_eq!(cluster.node(COPY).exit_code(LONG).await, 70);
         assert_original_serves(&mut cluster).await;
+    }
+
+    #[tokio::test]
+    async fn a_copy_refuses_to_start_while_the_original_runs() {
+        let mut cluster = copy_a_stopped_member().await;
+        cluster.node(ORIGINAL).spawn();
+        machines::wait_until_all_roles_serve(&cluster).await;
+        let original = format!("m3, which is running at {}", cluster.nodes[ORIGINAL].listen);
+        // A service manager tries again.
+        for _ in 0..2 {
+            cluster.node(COPY).spawn();
+            assert_eq!(cluster.node(COPY).exit_code(LONG).await, 78);
+            assert!(
+                cluster.node(COPY).tail(3).contains(&original),
+                "{}",
+                cluster.node(COPY).tail(3)
+            );
+        }
+        assert_original_serves(&mut cluster).await;
+    }
+
+    #[tokio::test]
+    async fn a_copy_replaces_an_original_that_has_stopped() {
+        let mut cluster = copy_a_stopped_member().await;
+        cluster.node(COPY).spawn();
+        cluster.node(0).kill();
+        machines::put(&cluster, "after").await;
+        assert_eq!(machines::has(&cluster, "before").await, [true; 3]);
     }
 }

@@ -104,93 +104,6 @@ async fn longest_gap(client: Client, stop: CancellationToken) -> Duration {
     longest
 }
 
-#[tokio::test]
-async fn a_removed_node_can_rejoin_only_after_its_data_is_wiped() {
-    let mut cluster = grow_to_three_voters(4).await;
-    spawn_and_add(&mut cluster, &[3]).await;
-    cluster.node(3).kill();
-    change_members(&cluster, "remove", &[3], "40s").await.ok();
-    // The node was down during its removal, and only learns of it when it starts.
-    for _ in 0..2 {
-        cluster.node(3).spawn();
-        assert_eq!(cluster.node(3).exit_code(LONG).await, EXIT_REMOVED);
-        assert!(cluster.node(3).tail(3).contains("was removed from its cluster"));
-    }
-    cluster.node(3).wipe();
-    let added = spawn_and_add(&mut cluster, &[3]).await;
-    assert!(added["advice"].to_string().contains("with 4 voters, only 1 can fail"), "{added:#}");
-    assert_lock_still_held(&cluster.node(3).listen).await;
-}
-
-#[tokio::test]
-async fn a_disk_image_taken_during_a_membership_change_stops_only_its_node() {
-    let mut cluster = Cluster::start_alone(Plan::default()).await;
-    cluster.spawn_all().await;
-    begin_member_change(&cluster, "add", &[1, 2]).await;
-    cluster.node(2).kill();
-    let has_learner =
-        async || cluster.raft().await[0].as_ref().filter(|view| view.learners.len() == 2).map(drop);
-    cluster.wait_until("learners", has_learner).await;
-    cluster.node(0).kill();
-    let data = cluster.node(0).data_dir.clone();
-    let image = cluster.folder().join("image");
-    assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    wait_for_voters(&cluster, &[0, 1, 2]).await;
-    cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
-    cluster.wait_for_convergence().await;
-
-    cluster.stop_all().await;
-    cluster.node(0).wipe();
-    std::fs::rename(image, data).unwrap();
-    cluster.node(0).spawn();
-    cluster.wait_for_leader().await;
-    for number in 0..20 {
-        cluster.dsctl(&["lock", "acquire", &format!("forked-{number}")]).await.expect(0);
-    }
-    cluster.spawn_all().await;
-    assert_eq!(cluster.node(0).exit_code(LONG).await, 70);
-    assert_lock_still_held(&cluster.endpoints()).await;
-    assert!(cluster.node(1).is_running() && cluster.node(2).is_running());
-}
-
-#[tokio::test]
-async fn unsafe_removals_are_refused_and_stuck_additions_are_reported() {
-    let mut cluster = grow_to_three_voters(4).await;
-    let leader = cluster.wait_for_leader().await.at;
-    let [down, other] = [1, 2].map(|step| (leader + step) % 3);
-    cluster.node(down).kill();
-    let is_missed = async || {
-        let run = cluster.dsctl(&["cluster", "members", "-o", "json"]).await;
-        (run.code == 0 && run.json()["items"][down]["answers"] == false).then_some(())
-    };
-    cluster.wait_until("it to be missed", is_missed).await;
-    let refused = change_members(&cluster, "remove", &[other], "40s").await;
-    assert!(refused.expect(73).stdout.contains("would lose its majority"), "{refused}");
-    cluster.node(down).spawn();
-
-    // The new node dies before it has caught up. The leader needs two steps to make it a voter.
-    cluster.node(3).spawn();
-    cluster.nodes[3].wait_until_logged("waits for `dsctl cluster add").await;
-    begin_member_change(&cluster, "add", &[3]).await;
-    cluster.node(3).kill();
-    let told = async || {
-        let found = Diagnosis::of(&cluster.endpoints()).await.findings();
-        found.iter().any(|(id, status, _)| id == "DS-RAFT-016" && status == "fail").then_some(())
-    };
-    cluster.wait_until("the doctor to find it stuck", told).await;
-    let counted = async || {
-        let metrics =
-            http_get(&cluster.nodes[cluster.leader().await?.at].metrics, "/metrics").await;
-        let changing = metrics.lines().find(|line| line.starts_with("dsync_raft_changing_members"));
-        changing.unwrap().ends_with(" 1").then_some(())
-    };
-    cluster.wait_until("the metric to show it", counted).await;
-    change_members(&cluster, "remove", &[3], "40s").await.ok();
-    wait_for_voters(&cluster, &[0, 1, 2]).await;
-}
-
 /// Blocks large packets to a node, so that it gets hellos and heartbeats but no log entries.
 async fn block_log_replication(cluster: &Cluster, at: usize) {
     for other in &cluster.nodes {
@@ -367,6 +280,101 @@ mod long {
         let found = Diagnosis::of(&cluster.endpoints()).await;
         assert!(found.run.expect(1).stdout.contains(&link), "{}", found.run);
         cluster.faults.heal();
+        wait_for_voters(&cluster, &[0, 1, 2]).await;
+    }
+
+    #[tokio::test]
+    async fn a_removed_node_can_rejoin_only_after_its_data_is_wiped() {
+        let mut cluster = grow_to_three_voters(4).await;
+        spawn_and_add(&mut cluster, &[3]).await;
+        cluster.node(3).kill();
+        change_members(&cluster, "remove", &[3], "40s").await.ok();
+        // The node was down during its removal, and only learns of it when it starts.
+        for _ in 0..2 {
+            cluster.node(3).spawn();
+            assert_eq!(cluster.node(3).exit_code(LONG).await, EXIT_REMOVED);
+            assert!(cluster.node(3).tail(3).contains("was removed from its cluster"));
+        }
+        cluster.node(3).wipe();
+        let added = spawn_and_add(&mut cluster, &[3]).await;
+        assert!(
+            added["advice"].to_string().contains("with 4 voters, only 1 can fail"),
+            "{added:#}"
+        );
+        assert_lock_still_held(&cluster.node(3).listen).await;
+    }
+
+    #[tokio::test]
+    async fn a_disk_image_taken_during_a_membership_change_stops_only_its_node() {
+        let mut cluster = Cluster::start_alone(Plan::default()).await;
+        cluster.spawn_all().await;
+        begin_member_change(&cluster, "add", &[1, 2]).await;
+        cluster.node(2).kill();
+        let has_learner = async || {
+            cluster.raft().await[0].as_ref().filter(|view| view.learners.len() == 2).map(drop)
+        };
+        cluster.wait_until("learners", has_learner).await;
+        cluster.node(0).kill();
+        let data = cluster.node(0).data_dir.clone();
+        let image = cluster.folder().join("image");
+        assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        wait_for_voters(&cluster, &[0, 1, 2]).await;
+        cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
+        cluster.wait_for_convergence().await;
+
+        cluster.stop_all().await;
+        cluster.node(0).wipe();
+        std::fs::rename(image, data).unwrap();
+        cluster.node(0).spawn();
+        cluster.wait_for_leader().await;
+        for number in 0..20 {
+            cluster.dsctl(&["lock", "acquire", &format!("forked-{number}")]).await.expect(0);
+        }
+        cluster.spawn_all().await;
+        assert_eq!(cluster.node(0).exit_code(LONG).await, 70);
+        assert_lock_still_held(&cluster.endpoints()).await;
+        assert!(cluster.node(1).is_running() && cluster.node(2).is_running());
+    }
+
+    #[tokio::test]
+    async fn unsafe_removals_are_refused_and_stuck_additions_are_reported() {
+        let mut cluster = grow_to_three_voters(4).await;
+        let leader = cluster.wait_for_leader().await.at;
+        let [down, other] = [1, 2].map(|step| (leader + step) % 3);
+        cluster.node(down).kill();
+        let is_missed = async || {
+            let run = cluster.dsctl(&["cluster", "members", "-o", "json"]).await;
+            (run.code == 0 && run.json()["items"][down]["answers"] == false).then_some(())
+        };
+        cluster.wait_until("it to be missed", is_missed).await;
+        let refused = change_members(&cluster, "remove", &[other], "40s").await;
+        assert!(refused.expect(73).stdout.contains("would lose its majority"), "{refused}");
+        cluster.node(down).spawn();
+
+        // The new node dies before it has caught up. The leader needs two steps to make it a voter.
+        cluster.node(3).spawn();
+        cluster.nodes[3].wait_until_logged("waits for `dsctl cluster add").await;
+        begin_member_change(&cluster, "add", &[3]).await;
+        cluster.node(3).kill();
+        let told = async || {
+            let found = Diagnosis::of(&cluster.endpoints()).await.findings();
+            found
+                .iter()
+                .any(|(id, status, _)| id == "DS-RAFT-016" && status == "fail")
+                .then_some(())
+        };
+        cluster.wait_until("the doctor to find it stuck", told).await;
+        let counted = async || {
+            let metrics =
+                http_get(&cluster.nodes[cluster.leader().await?.at].metrics, "/metrics").await;
+            let changing =
+                metrics.lines().find(|line| line.starts_with("dsync_raft_changing_members"));
+            changing.unwrap().ends_with(" 1").then_some(())
+        };
+        cluster.wait_until("the metric to show it", counted).await;
+        change_members(&cluster, "remove", &[3], "40s").await.ok();
         wait_for_voters(&cluster, &[0, 1, 2]).await;
     }
 }

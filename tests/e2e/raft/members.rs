@@ -135,124 +135,6 @@ async fn wait_for_log_message(node: &Node, what: &str, before: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_finishes_a_replacement_begun_by_a_killed_leader() {
-    let mut cluster = start_five_proxied_nodes().await;
-    let held = acquire_replicated_lock(&cluster).await;
-    let leader = cluster.wait_for_leader().await;
-    let wiped = (leader.at + 1) % 5;
-    let name = cluster.node(wiped).name.clone();
-    let leads = cluster.node(leader.at).name.clone();
-    let old = cluster.raft_id(wiped).await;
-    cluster.node(wiped).kill();
-    cluster.node(wiped).wipe();
-    // Slow the link, so that the node cannot catch up before the link is blocked.
-    let slow = Rule { delay: Duration::from_millis(200), ..Rule::default() };
-    cluster.faults.set_both(&leads, &name, slow);
-    cluster.node(wiped).spawn();
-    wait_for_log_message(cluster.node(leader.at), "a member lost its data", 0).await;
-    cluster.faults.set_both(&leads, &name, Rule { hold: true, ..Rule::default() });
-    let half = async || {
-        let views = cluster.raft().await;
-        let others = views.into_iter().flatten().filter(|v| v.node != name && v.node != leads);
-        others.map(|view| view.learners).find(|learners| !learners.is_empty())
-    };
-    let learners = cluster.wait_until("the new self to be a learner", half).await;
-    assert!(learners.iter().all(|(node, ..)| *node == name), "{learners:?}");
-    cluster.node(leader.at).kill();
-    assert!(cluster.faults.fired().delayed.load(Ordering::Relaxed) > 0, "nothing was delayed");
-    cluster.faults.heal();
-    cluster.wait_for_rejoin(&name, old).await;
-    assert_lock_kept_and_serving(&cluster, &held).await;
-    cluster.node(leader.at).spawn();
-    cluster.wait_for_convergence().await;
-    cluster.wait_for_rejoin(&name, old).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_finishes_a_change_interrupted_in_joint_consensus() {
-    let mut cluster = start_five_proxied_nodes().await;
-    let held = acquire_replicated_lock(&cluster).await;
-    for round in 0..6 {
-        let leader = cluster.wait_for_leader().await;
-        let wiped = (leader.at + 1) % 5;
-        let watched = (leader.at + 2) % 5;
-        let name = cluster.node(wiped).name.clone();
-        let leads = cluster.node(leader.at).name.clone();
-        let old = cluster.raft_id(wiped).await;
-        // Delay the followers' replies, so that they have the change well before the leader knows
-        // it.
-        let slow = Rule { delay: Duration::from_millis(60), ..Rule::default() };
-        for other in cluster.nodes.iter().filter(|n| n.name != leads && n.name != name) {
-            cluster.faults.set(&other.name, &leads, slow);
-        }
-        cluster.node(wiped).kill();
-        cluster.node(wiped).wipe();
-        cluster.node(wiped).spawn();
-        let deadline = Instant::now() + Duration::from_secs(30);
-        let endpoints = vec![cluster.node(watched).listen.clone()];
-        let client = dsync_harness::process::cluster::client_of(endpoints, "watcher");
-        let joint = loop {
-            let options = dsync::CallOptions {
-                timeout: Duration::from_secs(1),
-                target: Some(cluster.node(watched).name.clone()),
-                ..dsync::CallOptions::default()
-            };
-            let answer = client.admin(dsync::api::AdminRequest::RaftStatus, options).await;
-            if let Ok(Ok(dsync::api::AdminReply::Raft(view))) = answer.map(|a| a.result) {
-                let votes = |new: bool| {
-                    view.voters.iter().any(|(n, _, id)| *n == name && (*id != old) == new)
-                };
-                if votes(true) {
-                    // Kill the leader immediately, before it can leave the joint configuration.
-                    cluster.node(leader.at).signal(Signal::KILL);
-                    break view.joint && votes(false);
-                }
-            }
-            assert!(Instant::now() < deadline, "{name} does not come back");
-        };
-        cluster.node(leader.at).kill();
-        cluster.faults.heal();
-        cluster.wait_for_rejoin(&name, old).await;
-        assert_lock_kept_and_serving(&cluster, &held).await;
-        cluster.node(leader.at).spawn();
-        cluster.wait_for_convergence().await;
-        let finished = "finished the membership change";
-        if joint && cluster.nodes.iter().any(|node| node.logged().contains(finished)) {
-            return;
-        }
-        println!("round {round}: the leader was killed too late");
-    }
-    panic!("no leader was killed half-way");
-}
-
-#[tokio::test]
-async fn a_wiped_node_rejoins_from_an_address_that_no_peer_lists() {
-    let mut cluster = Cluster::start(3).await;
-    let held = acquire_replicated_lock(&cluster).await;
-    let leader = cluster.wait_for_leader().await;
-    let wiped = follower(&leader);
-    let name = cluster.node(wiped).name.clone();
-    let old = cluster.raft_id(wiped).await;
-    let port = cluster.spare_port();
-    let node = cluster.node(wiped);
-    node.kill();
-    node.wipe();
-    node.move_to(port);
-    node.spawn();
-    cluster.wait_for_rejoin(&name, old).await;
-    cluster.wait_for_convergence().await;
-    assert_lock_kept_and_serving(&cluster, &held).await;
-    // The new address is now in the Raft log, so the outdated peer lists do not matter.
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_convergence().await;
-    // With another node down, the quorum depends on the vote of the moved node.
-    cluster.node((wiped + 1) % 3).kill();
-    cluster.wait_for_leader().await;
-    assert_lock_kept_and_serving(&cluster, &held).await;
-}
-
 #[tokio::test]
 async fn a_wiped_and_moved_node_rejoins_while_peer_lists_disagree() {
     let mut cluster = Cluster::start(3).await;
@@ -358,5 +240,123 @@ mod long {
             dsctl::run(&other.listen, &["lock", "acquire", &lock, "-n"]).await.expect(0);
             dsctl::run(&other.listen, &["raft", "probe", "-n", "1"]).await.expect(0);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_next_leader_finishes_a_replacement_begun_by_a_killed_leader() {
+        let mut cluster = start_five_proxied_nodes().await;
+        let held = acquire_replicated_lock(&cluster).await;
+        let leader = cluster.wait_for_leader().await;
+        let wiped = (leader.at + 1) % 5;
+        let name = cluster.node(wiped).name.clone();
+        let leads = cluster.node(leader.at).name.clone();
+        let old = cluster.raft_id(wiped).await;
+        cluster.node(wiped).kill();
+        cluster.node(wiped).wipe();
+        // Slow the link, so that the node cannot catch up before the link is blocked.
+        let slow = Rule { delay: Duration::from_millis(200), ..Rule::default() };
+        cluster.faults.set_both(&leads, &name, slow);
+        cluster.node(wiped).spawn();
+        wait_for_log_message(cluster.node(leader.at), "a member lost its data", 0).await;
+        cluster.faults.set_both(&leads, &name, Rule { hold: true, ..Rule::default() });
+        let half = async || {
+            let views = cluster.raft().await;
+            let others = views.into_iter().flatten().filter(|v| v.node != name && v.node != leads);
+            others.map(|view| view.learners).find(|learners| !learners.is_empty())
+        };
+        let learners = cluster.wait_until("the new self to be a learner", half).await;
+        assert!(learners.iter().all(|(node, ..)| *node == name), "{learners:?}");
+        cluster.node(leader.at).kill();
+        assert!(cluster.faults.fired().delayed.load(Ordering::Relaxed) > 0, "nothing was delayed");
+        cluster.faults.heal();
+        cluster.wait_for_rejoin(&name, old).await;
+        assert_lock_kept_and_serving(&cluster, &held).await;
+        cluster.node(leader.at).spawn();
+        cluster.wait_for_convergence().await;
+        cluster.wait_for_rejoin(&name, old).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_next_leader_finishes_a_change_interrupted_in_joint_consensus() {
+        let mut cluster = start_five_proxied_nodes().await;
+        let held = acquire_replicated_lock(&cluster).await;
+        for round in 0..6 {
+            let leader = cluster.wait_for_leader().await;
+            let wiped = (leader.at + 1) % 5;
+            let watched = (leader.at + 2) % 5;
+            let name = cluster.node(wiped).name.clone();
+            let leads = cluster.node(leader.at).name.clone();
+            let old = cluster.raft_id(wiped).await;
+            // Delay the followers' replies, so that they have the change well before the leader knows
+            // it.
+            let slow = Rule { delay: Duration::from_millis(60), ..Rule::default() };
+            for other in cluster.nodes.iter().filter(|n| n.name != leads && n.name != name) {
+                cluster.faults.set(&other.name, &leads, slow);
+            }
+            cluster.node(wiped).kill();
+            cluster.node(wiped).wipe();
+            cluster.node(wiped).spawn();
+            let deadline = Instant::now() + Duration::from_secs(30);
+            let endpoints = vec![cluster.node(watched).listen.clone()];
+            let client = dsync_harness::process::cluster::client_of(endpoints, "watcher");
+            let joint = loop {
+                let options = dsync::CallOptions {
+                    timeout: Duration::from_secs(1),
+                    target: Some(cluster.node(watched).name.clone()),
+                    ..dsync::CallOptions::default()
+                };
+                let answer = client.admin(dsync::api::AdminRequest::RaftStatus, options).await;
+                if let Ok(Ok(dsync::api::AdminReply::Raft(view))) = answer.map(|a| a.result) {
+                    let votes = |new: bool| {
+                        view.voters.iter().any(|(n, _, id)| *n == name && (*id != old) == new)
+                    };
+                    if votes(true) {
+                        // Kill the leader immediately, before it can leave the joint configuration.
+                        cluster.node(leader.at).signal(Signal::KILL);
+                        break view.joint && votes(false);
+                    }
+                }
+                assert!(Instant::now() < deadline, "{name} does not come back");
+            };
+            cluster.node(leader.at).kill();
+            cluster.faults.heal();
+            cluster.wait_for_rejoin(&name, old).await;
+            assert_lock_kept_and_serving(&cluster, &held).await;
+            cluster.node(leader.at).spawn();
+            cluster.wait_for_convergence().await;
+            let finished = "finished the membership change";
+            if joint && cluster.nodes.iter().any(|node| node.logged().contains(finished)) {
+                return;
+            }
+            println!("round {round}: the leader was killed too late");
+        }
+        panic!("no leader was killed half-way");
+    }
+
+    #[tokio::test]
+    async fn a_wiped_node_rejoins_from_an_address_that_no_peer_lists() {
+        let mut cluster = Cluster::start(3).await;
+        let held = acquire_replicated_lock(&cluster).await;
+        let leader = cluster.wait_for_leader().await;
+        let wiped = follower(&leader);
+        let name = cluster.node(wiped).name.clone();
+        let old = cluster.raft_id(wiped).await;
+        let port = cluster.spare_port();
+        let node = cluster.node(wiped);
+        node.kill();
+        node.wipe();
+        node.move_to(port);
+        node.spawn();
+        cluster.wait_for_rejoin(&name, old).await;
+        cluster.wait_for_convergence().await;
+        assert_lock_kept_and_serving(&cluster, &held).await;
+        // The new address is now in the Raft log, so the outdated peer lists do not matter.
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_convergence().await;
+        // With another node down, the quorum depends on the vote of the moved node.
+        cluster.node((wiped + 1) % 3).kill();
+        cluster.wait_for_leader().await;
+        assert_lock_kept_and_serving(&cluster, &held).await;
     }
 }

@@ -107,29 +107,6 @@ async fn a_full_queue_does_not_block_locks_or_the_cache_in_the_same_process() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
-    let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
-    let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
-    let mut leased = Vec::new();
-    for number in 0..150 {
-        queue.create([job(&number.to_string(), "x")]).await;
-        leased.push(queue.pop_one(LEASE, Duration::ZERO).await.receipt);
-    }
-    // All results arrive in a burst, so that the backup usually begins before they are trimmed.
-    for receipt in leased {
-        queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
-    }
-    let file = cluster.folder().join("all.backup").display().to_string();
-    cluster.dsctl(&["backup", &file]).await.expect(0);
-    queue.create([job("later", "x")]).await;
-    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
-    assert_eq!(queue.counts().await, [0; 4]);
-    for id in ["90", "149"] {
-        cluster.dsctl(&["queue", "job", "wait", "tasks", id]).await.expect(0);
-    }
-}
-
-#[tokio::test]
 async fn a_restore_changes_nothing_if_one_role_lacks_memory() {
     let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
     let acquired = cluster.dsctl(&["lock", "acquire", "saved", "--ttl", "1h", "-o", "json"]).await;
@@ -225,4 +202,31 @@ async fn a_backup_that_fills_memory_restores_only_into_an_empty_cluster() {
     let empty = Cluster::start_plan(small_queue_plan(1)).await;
     empty.dsctl(&restore).await.expect(0);
     assert_eq!(drain(&empty).await, count);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
+        let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
+        let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+        let mut leased = Vec::new();
+        for number in 0..150 {
+            queue.create([job(&number.to_string(), "x")]).await;
+            leased.push(queue.pop_one(LEASE, Duration::ZERO).await.receipt);
+        }
+        // All results arrive in a burst, so that the backup usually begins before they are trimmed.
+        for receipt in leased {
+            queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
+        }
+        let file = cluster.folder().join("all.backup").display().to_string();
+        cluster.dsctl(&["backup", &file]).await.expect(0);
+        queue.create([job("later", "x")]).await;
+        cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+        assert_eq!(queue.counts().await, [0; 4]);
+        for id in ["90", "149"] {
+            cluster.dsctl(&["queue", "job", "wait", "tasks", id]).await.expect(0);
+        }
+    }
 }

@@ -129,21 +129,6 @@ async fn assert_numbers_rise_across_clusters(role: Role) {
 }
 
 #[tokio::test]
-async fn clusters_restored_from_one_backup_never_reuse_a_fencing_token() {
-    assert_numbers_rise_across_clusters(Role::Lock).await;
-}
-
-#[tokio::test]
-async fn clusters_restored_from_one_backup_never_reuse_a_receipt() {
-    assert_numbers_rise_across_clusters(Role::Queue).await;
-}
-
-#[tokio::test]
-async fn clusters_restored_from_one_backup_never_reuse_a_cache_version() {
-    assert_numbers_rise_across_clusters(Role::Cache).await;
-}
-
-#[tokio::test]
 async fn tokens_are_not_reused_when_the_backup_is_ahead_of_the_clock() {
     let mut cluster = start(Role::Lock, 1).await;
     let take = async |cluster: &Cluster, name: &str| {
@@ -364,4 +349,23 @@ async fn a_restore_does_not_extend_a_job_lease() {
 async fn a_restore_does_not_extend_a_cache_ttl() {
     let begin = ["cache set k x --ttl 1h"];
     assert_restore_does_not_extend_ttl(Role::Cache, &begin, "cache inspect k", "/ttl_ms").await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn clusters_restored_from_one_backup_never_reuse_a_fencing_token() {
+        assert_numbers_rise_across_clusters(Role::Lock).await;
+    }
+
+    #[tokio::test]
+    async fn clusters_restored_from_one_backup_never_reuse_a_receipt() {
+        assert_numbers_rise_across_clusters(Role::Queue).await;
+    }
+
+    #[tokio::test]
+    async fn clusters_restored_from_one_backup_never_reuse_a_cache_version() {
+        assert_numbers_rise_across_clusters(Role::Cache).await;
+    }
 }

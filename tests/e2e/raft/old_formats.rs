@@ -27,37 +27,6 @@ async fn answer_as_old_node(name: String, address: String) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_raises_the_format_and_each_node_takes_a_snapshot() {
-    for commit in ["af809c8", "25d4ce4"] {
-        let mut nodes = prepare(commit).await;
-        nodes.cluster.node(0).spawn();
-        nodes.cluster.node(1).spawn();
-        nodes.cluster.wait_for_leader().await;
-        let shown = nodes.dsctl_json(&["lock", "show", "config", "--timeout", "30s"]).await;
-        assert_eq!(shown["holders"][0]["token"], nodes.facts["locks"]["config"], "{shown:#}");
-        let upgrade = nodes.dsctl_json(&["cluster", "upgrade"]).await;
-        assert_eq!(upgrade["items"][0]["format"], Format::OLDEST_SERVED.0, "{upgrade:#}");
-
-        nodes.cluster.node(2).spawn();
-        nodes.cluster.wait_for_convergence().await;
-        for node in &nodes.cluster.nodes {
-            node.wait_until_logged("the data is upgraded").await;
-        }
-        // With a snapshot in the new format, a start replays no old entry.
-        let is_covered = async || {
-            let all = nodes.cluster.raft().await.into_iter().collect::<Option<Vec<_>>>()?;
-            all.iter().all(|node| node.snapshot > 0).then_some(())
-        };
-        nodes.cluster.wait_until("a snapshot on every node", is_covered).await;
-        nodes.restart().await;
-        for node in &nodes.cluster.nodes {
-            let log = node.logged();
-            assert_eq!(log.matches("the data is upgraded").count(), 1, "{log}");
-        }
-    }
-}
-
 mod long {
     use super::*;
 
@@ -87,5 +56,36 @@ mod long {
         let report = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.json();
         let advice = report["root_cause"]["fix"].as_str().unwrap_or_default();
         assert!(advice.starts_with("upgrade every node that runs the older version"), "{report:#}");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_majority_raises_the_format_and_each_node_takes_a_snapshot() {
+        for commit in ["af809c8", "25d4ce4"] {
+            let mut nodes = prepare(commit).await;
+            nodes.cluster.node(0).spawn();
+            nodes.cluster.node(1).spawn();
+            nodes.cluster.wait_for_leader().await;
+            let shown = nodes.dsctl_json(&["lock", "show", "config", "--timeout", "30s"]).await;
+            assert_eq!(shown["holders"][0]["token"], nodes.facts["locks"]["config"], "{shown:#}");
+            let upgrade = nodes.dsctl_json(&["cluster", "upgrade"]).await;
+            assert_eq!(upgrade["items"][0]["format"], Format::OLDEST_SERVED.0, "{upgrade:#}");
+
+            nodes.cluster.node(2).spawn();
+            nodes.cluster.wait_for_convergence().await;
+            for node in &nodes.cluster.nodes {
+                node.wait_until_logged("the data is upgraded").await;
+            }
+            // With a snapshot in the new format, a start replays no old entry.
+            let is_covered = async || {
+                let all = nodes.cluster.raft().await.into_iter().collect::<Option<Vec<_>>>()?;
+                all.iter().all(|node| node.snapshot > 0).then_some(())
+            };
+            nodes.cluster.wait_until("a snapshot on every node", is_covered).await;
+            nodes.restart().await;
+            for node in &nodes.cluster.nodes {
+                let log = node.logged();
+                assert_eq!(log.matches("the data is upgraded").count(), 1, "{log}");
+            }
+        }
     }
 }

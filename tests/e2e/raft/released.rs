@@ -191,31 +191,6 @@ async fn cached_values_in_raft_from_earlier_releases_are_kept() {
     check_cache_of_each_release(false).await;
 }
 
-/// The recording was killed with changes that write-back had acknowledged but not stored.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cache_that_used_write_back_keeps_what_it_stored_and_repeats_no_version() {
-    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/write-back");
-    let mut nodes = Opened::prepare(&recording, Role::Cache, false).await;
-    for node in &mut nodes.cluster.nodes {
-        node.environment.push(("WRITE_POLICY".to_owned(), "back".to_owned()));
-    }
-    nodes.cluster.spawn_all().await;
-    nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
-    assert_values_preserved(&nodes, "raft").await;
-    for key in nodes.facts["deleted"].as_array().unwrap() {
-        nodes.cluster.dsctl(&["cache", "get", key.as_str().unwrap()]).await.expect(66);
-    }
-    let set = nodes.dsctl_json(&["cache", "set", "unstored", "value"]).await;
-    assert!(number(&set["version"]) > number(&nodes.facts["acknowledged_version"]), "{set:#}");
-    for (node, has_journal) in nodes.cluster.nodes.iter().zip([true, false, true]) {
-        let log = node.logged();
-        assert_eq!(log.matches("WRITE_POLICY no longer has an effect").count(), 1, "{log}");
-        assert_eq!(log.contains("cache-dirty.log is not empty"), has_journal, "{log}");
-    }
-    nodes.restart().await;
-    assert_values_preserved(&nodes, "raft").await;
-}
-
 /// Prepares cache nodes that have Redis settings, and the Raft files of `release` too.
 async fn prepare_cache_with_both_stores(release: &Path) -> Opened {
     let nodes = Opened::prepare(release, Role::Cache, true).await;
@@ -230,25 +205,6 @@ fn count_moved_raft_files(nodes: &Opened) -> usize {
     let files = nodes.cluster.nodes.iter().flat_map(|node| fs::read_dir(&node.data_dir).unwrap());
     let paths = files.map(|file| file.unwrap().path());
     paths.filter(|path| path.join("identity").exists() && path.join("log").exists()).count()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upgraded_raft_files_stay_when_the_settings_select_redis() {
-    let release = releases_with_cache_in_redis().pop().unwrap();
-    let mut nodes = prepare_cache_with_both_stores(&release).await;
-    for node in &mut nodes.cluster.nodes {
-        node.environment.push(("STORE".to_owned(), "raft".to_owned()));
-    }
-    nodes.cluster.spawn_all().await;
-    nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
-    nodes.dsctl_json(&["cache", "set", "new", "value"]).await;
-    nodes.cluster.wait_for_convergence().await;
-    for node in &mut nodes.cluster.nodes {
-        node.environment.retain(|(name, _)| name != "STORE");
-    }
-    nodes.restart().await;
-    assert_eq!(nodes.dsctl_json(&["cache", "get", "new"]).await["value"], "value");
-    assert_eq!(count_moved_raft_files(&nodes), 0);
 }
 
 mod long {
@@ -282,5 +238,49 @@ mod long {
                 node.wait_until_logged("before-redis.").await;
             }
         }
+    }
+
+    /// The recording was killed with changes that write-back had acknowledged but not stored.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn cache_that_used_write_back_keeps_what_it_stored_and_repeats_no_version() {
+        let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/write-back");
+        let mut nodes = Opened::prepare(&recording, Role::Cache, false).await;
+        for node in &mut nodes.cluster.nodes {
+            node.environment.push(("WRITE_POLICY".to_owned(), "back".to_owned()));
+        }
+        nodes.cluster.spawn_all().await;
+        nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
+        assert_values_preserved(&nodes, "raft").await;
+        for key in nodes.facts["deleted"].as_array().unwrap() {
+            nodes.cluster.dsctl(&["cache", "get", key.as_str().unwrap()]).await.expect(66);
+        }
+        let set = nodes.dsctl_json(&["cache", "set", "unstored", "value"]).await;
+        assert!(number(&set["version"]) > number(&nodes.facts["acknowledged_version"]), "{set:#}");
+        for (node, has_journal) in nodes.cluster.nodes.iter().zip([true, false, true]) {
+            let log = node.logged();
+            assert_eq!(log.matches("WRITE_POLICY no longer has an effect").count(), 1, "{log}");
+            assert_eq!(log.contains("cache-dirty.log is not empty"), has_journal, "{log}");
+        }
+        nodes.restart().await;
+        assert_values_preserved(&nodes, "raft").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn upgraded_raft_files_stay_when_the_settings_select_redis() {
+        let release = releases_with_cache_in_redis().pop().unwrap();
+        let mut nodes = prepare_cache_with_both_stores(&release).await;
+        for node in &mut nodes.cluster.nodes {
+            node.environment.push(("STORE".to_owned(), "raft".to_owned()));
+        }
+        nodes.cluster.spawn_all().await;
+        nodes.cluster.dsctl(&ALL_NODES_SERVE).await.expect(0);
+        nodes.dsctl_json(&["cache", "set", "new", "value"]).await;
+        nodes.cluster.wait_for_convergence().await;
+        for node in &mut nodes.cluster.nodes {
+            node.environment.retain(|(name, _)| name != "STORE");
+        }
+        nodes.restart().await;
+        assert_eq!(nodes.dsctl_json(&["cache", "get", "new"]).await["value"], "value");
+        assert_eq!(count_moved_raft_files(&nodes), 0);
     }
 }

@@ -116,46 +116,6 @@ async fn assert_exits_on_log_conflict(node: &mut Node) {
 }
 
 #[tokio::test]
-async fn a_node_whose_committed_log_conflicts_with_the_leader_stops() {
-    let mut cluster = Cluster::start(3).await;
-    let knows = create_divergent_logs(&mut cluster, 5, false, 0).await;
-    // The node must also stop when a supervisor restarts it.
-    for _ in 0..2 {
-        assert_exits_on_log_conflict(cluster.node(knows)).await;
-    }
-    let name = cluster.nodes[knows].name.clone();
-    let folder = cluster.nodes[knows].data_dir.clone();
-    let root = root_cause(&cluster.endpoints()).await;
-    assert_eq!(root["node"], *name, "{root}");
-    assert!(root["fix"].as_str().unwrap().contains(&format!("save what {name} has")), "{root}");
-    let found = cluster.dsctl(&["doctor", "cluster", "raft"]).await;
-    assert!(found.stdout.contains("the leader contradicts"), "{found}");
-    // Follow the doctor's advice.
-    let saved = cluster.folder().join("saved.snap");
-    let from = folder.to_str().unwrap();
-    let to = saved.to_str().unwrap();
-    cluster.dsctl(&["raft", "snapshot", "save", "--from", from, to]).await.expect(0);
-    assert!(find_text(&fs::read(&saved).unwrap(), "alice").is_some());
-    cluster.node(knows).wipe();
-    cluster.node(knows).spawn();
-    cluster.wait_for_convergence().await;
-}
-
-#[tokio::test]
-async fn a_divergent_node_with_a_higher_term_stops_instead_of_the_majority() {
-    let mut cluster = Cluster::start(3).await;
-    let knows = create_divergent_logs(&mut cluster, 5, true, 6).await;
-    // Restart the other two, so that they have no leader when the divergent node returns.
-    cluster.kill_all();
-    cluster.node((knows + 1) % 3).spawn();
-    cluster.node((knows + 2) % 3).spawn();
-    assert_exits_on_log_conflict(cluster.node(knows)).await;
-    cluster.dsctl(&["lock", "acquire", "goes-on", "--timeout", "30s"]).await.expect(0);
-    assert_eq!(cluster.nodes.iter_mut().map(Node::is_running).filter(|runs| *runs).count(), 2);
-    assert_eq!(root_cause(&cluster.endpoints()).await["node"], *cluster.nodes[knows].name);
-}
-
-#[tokio::test]
 async fn a_rolled_back_node_is_detected_by_a_peer_that_crashed_meanwhile() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
@@ -215,14 +175,6 @@ async fn a_rolled_back_node_that_cannot_reach_peers_does_not_stop_the_leader() {
     cluster.faults.heal();
     assert_eq!(cluster.node(restored).exit_code(ELECTION_PATIENCE).await, 70);
     assert!(cluster.node(leader).is_running());
-}
-
-/// In an idle log, no later record shows that the last entries were committed.
-#[tokio::test]
-async fn a_node_that_crashed_while_idle_still_detects_a_log_conflict() {
-    let mut cluster = Cluster::start(3).await;
-    let knows = create_divergent_logs(&mut cluster, 0, true, 0).await;
-    assert_exits_on_log_conflict(cluster.node(knows)).await;
 }
 
 #[tokio::test]
@@ -342,42 +294,6 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     wait_until("the difference to be gone", repaired).await;
 }
 
-/// With only two nodes running, neither can tell which state is correct.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
-    let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
-    corrupt_snapshot(&local.folder(odd));
-    let two = [odd, (odd + 1) % 3];
-    local.stop((odd + 2) % 3).await;
-    local.run(odd).await;
-    let found =
-        async || two.iter().all(|at| metric_value(&local, DIFFERING, *at) == 1).then_some(());
-    wait_until("both to find the difference", found).await;
-    assert!(alerts(&local, Role::Lock, &two).contains(&"DsyncReplicasDiffer".to_owned()));
-    let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
-    assert!(run.stdout.contains("DS-RAFT-015"), "{run}");
-    write(&local, Role::Lock, "goes-on").await;
-}
-
-/// The log is never idle long enough for the nodes to hash the state at its last entry.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_divergent_state_is_detected_under_continuous_writes() {
-    let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
-    corrupt_snapshot(&local.folder(odd));
-    let client = local.client();
-    local.run(odd).await;
-    let writes = async {
-        loop {
-            holdings::open(&client, "busy", 3_600_000).await;
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::select! {
-        why = local.wait_for_failure(odd) => assert!(why.contains(OUTVOTED), "{why}"),
-        () = writes => {}
-    }
-}
-
 mod long {
     use super::*;
 
@@ -394,5 +310,89 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_lock_node_with_another_state_than_the_majority_stops() {
         assert_idle_divergent_node_is_detected(Role::Lock).await;
+    }
+
+    #[tokio::test]
+    async fn a_node_whose_committed_log_conflicts_with_the_leader_stops() {
+        let mut cluster = Cluster::start(3).await;
+        let knows = create_divergent_logs(&mut cluster, 5, false, 0).await;
+        // The node must also stop when a supervisor restarts it.
+        for _ in 0..2 {
+            assert_exits_on_log_conflict(cluster.node(knows)).await;
+        }
+        let name = cluster.nodes[knows].name.clone();
+        let folder = cluster.nodes[knows].data_dir.clone();
+        let root = root_cause(&cluster.endpoints()).await;
+        assert_eq!(root["node"], *name, "{root}");
+        assert!(root["fix"].as_str().unwrap().contains(&format!("save what {name} has")), "{root}");
+        let found = cluster.dsctl(&["doctor", "cluster", "raft"]).await;
+        assert!(found.stdout.contains("the leader contradicts"), "{found}");
+        // Follow the doctor's advice.
+        let saved = cluster.folder().join("saved.snap");
+        let from = folder.to_str().unwrap();
+        let to = saved.to_str().unwrap();
+        cluster.dsctl(&["raft", "snapshot", "save", "--from", from, to]).await.expect(0);
+        assert!(find_text(&fs::read(&saved).unwrap(), "alice").is_some());
+        cluster.node(knows).wipe();
+        cluster.node(knows).spawn();
+        cluster.wait_for_convergence().await;
+    }
+
+    #[tokio::test]
+    async fn a_divergent_node_with_a_higher_term_stops_instead_of_the_majority() {
+        let mut cluster = Cluster::start(3).await;
+        let knows = create_divergent_logs(&mut cluster, 5, true, 6).await;
+        // Restart the other two, so that they have no leader when the divergent node returns.
+        cluster.kill_all();
+        cluster.node((knows + 1) % 3).spawn();
+        cluster.node((knows + 2) % 3).spawn();
+        assert_exits_on_log_conflict(cluster.node(knows)).await;
+        cluster.dsctl(&["lock", "acquire", "goes-on", "--timeout", "30s"]).await.expect(0);
+        assert_eq!(cluster.nodes.iter_mut().map(Node::is_running).filter(|runs| *runs).count(), 2);
+        assert_eq!(root_cause(&cluster.endpoints()).await["node"], *cluster.nodes[knows].name);
+    }
+
+    /// In an idle log, no later record shows that the last entries were committed.
+    #[tokio::test]
+    async fn a_node_that_crashed_while_idle_still_detects_a_log_conflict() {
+        let mut cluster = Cluster::start(3).await;
+        let knows = create_divergent_logs(&mut cluster, 0, true, 0).await;
+        assert_exits_on_log_conflict(cluster.node(knows)).await;
+    }
+
+    /// With only two nodes running, neither can tell which state is correct.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
+        let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
+        corrupt_snapshot(&local.folder(odd));
+        let two = [odd, (odd + 1) % 3];
+        local.stop((odd + 2) % 3).await;
+        local.run(odd).await;
+        let found =
+            async || two.iter().all(|at| metric_value(&local, DIFFERING, *at) == 1).then_some(());
+        wait_until("both to find the difference", found).await;
+        assert!(alerts(&local, Role::Lock, &two).contains(&"DsyncReplicasDiffer".to_owned()));
+        let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
+        assert!(run.stdout.contains("DS-RAFT-015"), "{run}");
+        write(&local, Role::Lock, "goes-on").await;
+    }
+
+    /// The log is never idle long enough for the nodes to hash the state at its last entry.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_divergent_state_is_detected_under_continuous_writes() {
+        let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
+        corrupt_snapshot(&local.folder(odd));
+        let client = local.client();
+        local.run(odd).await;
+        let writes = async {
+            loop {
+                holdings::open(&client, "busy", 3_600_000).await;
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::select! {
+            why = local.wait_for_failure(odd) => assert!(why.contains(OUTVOTED), "{why}"),
+            () = writes => {}
+        }
     }
 }

@@ -180,8 +180,7 @@ mod basic {
     }
 }
 
-/// `.config/nextest.toml` starts these early, because they wait for long.
-mod cluster_time {
+mod long {
     use super::*;
 
     /// After a restart in an idle period, a leader resumes cluster time from the last log entry,

@@ -73,43 +73,6 @@ async fn wait_for_output(cluster: &Cluster, output: &Path, what: &str, times: us
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watcher_sees_a_gap_and_then_new_events_after_a_restore() {
-    let mut cluster = Cluster::start(3).await;
-    let client = cluster.client("watcher");
-    let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::acquire_many_locks(&client, session, "kept", 1).await;
-    let file = save_snapshot(&cluster).await;
-    let output = cluster.folder().join("watch");
-    let list = ["lock", "list", "--watch"];
-    let _watch = Background::start(&cluster, &output, &list);
-    wait_for_output(&cluster, &output, "kept-0", 1).await;
-    // The watcher is up to date, so only the restore can cause the gap.
-    let (_, next, _) = events(&client, 0).await;
-    restore(&cluster, &file).await;
-    let (items, next, gap) = events(&client, next).await;
-    assert!(gap, "up to {next} without a gap: {items:?}");
-    wait_for_output(&cluster, &output, "some events were missed", 1).await;
-    wait_for_output(&cluster, &output, "kept-0", 2).await;
-
-    let newer = holdings::open(&client, "newer", TTL_MS).await;
-    let reply = call(&client, request(newer, 1, acquire("new", "newer", 0))).await;
-    assert!(matches!(reply, LockReply::Outcome(Outcome::Granted(_))), "{reply:?}");
-    let (items, after, gap) = events(&client, next).await;
-    let granted = |event: &Event| matches!(&event.kind, EventKind::Granted { grant, .. } if grant.lock.as_str() == "new");
-    assert!(!gap && items.iter().any(granted), "{items:?}");
-    wait_for_output(&cluster, &output, "new", 1).await;
-
-    // Nodes that replay the restore from their log report the gap too.
-    restore(&cluster, &file).await;
-    let leader = cluster.wait_for_leader().await;
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let (items, _, gap) = events(&cluster.client("after"), after).await;
-    assert!(gap, "after a restart, {leader:?} led before: {items:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_keeps_current_holders_and_does_not_revive_released_locks() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("holder");
@@ -203,4 +166,45 @@ async fn raise_token_lifts_new_tokens_above_those_of_a_lost_cluster() {
     cluster.dsctl(&["lock", "raise-token"]).await.expect(0);
     assert!(take().await > 1 << 50, "above all that any cluster has given out");
     cluster.dsctl(&["lock", "raise-token", "--to", "9007199254740993"]).await.expect(64);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_watcher_sees_a_gap_and_then_new_events_after_a_restore() {
+        let mut cluster = Cluster::start(3).await;
+        let client = cluster.client("watcher");
+        let session = holdings::open(&client, "holder", TTL_MS).await;
+        holdings::acquire_many_locks(&client, session, "kept", 1).await;
+        let file = save_snapshot(&cluster).await;
+        let output = cluster.folder().join("watch");
+        let list = ["lock", "list", "--watch"];
+        let _watch = Background::start(&cluster, &output, &list);
+        wait_for_output(&cluster, &output, "kept-0", 1).await;
+        // The watcher is up to date, so only the restore can cause the gap.
+        let (_, next, _) = events(&client, 0).await;
+        restore(&cluster, &file).await;
+        let (items, next, gap) = events(&client, next).await;
+        assert!(gap, "up to {next} without a gap: {items:?}");
+        wait_for_output(&cluster, &output, "some events were missed", 1).await;
+        wait_for_output(&cluster, &output, "kept-0", 2).await;
+
+        let newer = holdings::open(&client, "newer", TTL_MS).await;
+        let reply = call(&client, request(newer, 1, acquire("new", "newer", 0))).await;
+        assert!(matches!(reply, LockReply::Outcome(Outcome::Granted(_))), "{reply:?}");
+        let (items, after, gap) = events(&client, next).await;
+        let granted = |event: &Event| matches!(&event.kind, EventKind::Granted { grant, .. } if grant.lock.as_str() == "new");
+        assert!(!gap && items.iter().any(granted), "{items:?}");
+        wait_for_output(&cluster, &output, "new", 1).await;
+
+        // Nodes that replay the restore from their log report the gap too.
+        restore(&cluster, &file).await;
+        let leader = cluster.wait_for_leader().await;
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let (items, _, gap) = events(&cluster.client("after"), after).await;
+        assert!(gap, "after a restart, {leader:?} led before: {items:?}");
+    }
 }

@@ -87,46 +87,6 @@ async fn assert_failover_with_disk_delays(delays_ms: [u64; 3]) {
     wait_for_finding(&cluster, "DS-RAFT-008", "m3").await;
 }
 
-#[tokio::test]
-async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
-    // A write that waited for this lease would time out.
-    let (cluster, disks) = start_with("CACHE_LEASE_MS=60000\n").await;
-    let at = |node: usize| {
-        CacheTestClient::new(client_of(vec![cluster.nodes[node].listen.clone()], "test"))
-    };
-    let writer = at(1);
-    let reader = at(2);
-    let reads_from = async |source| {
-        let has_source =
-            async || (reader.get_with_version("k", None).await.ok()?.from == source).then_some(());
-        cluster.wait_until(&format!("a read from {source:?}"), has_source).await;
-    };
-    reads_from(Source::Shared).await;
-    disks[2].hang();
-    for value in (0..100).map(|number| number.to_string()) {
-        writer.set("k", &value).await.unwrap();
-        assert_eq!(reader.get("k").await.unwrap(), Some(value));
-    }
-    reads_from(Source::Memory).await;
-    disks[2].delay(0);
-    reads_from(Source::Shared).await;
-}
-
-#[tokio::test]
-async fn a_leadership_transfer_to_the_only_node_with_a_slow_disk_is_refused() {
-    let (cluster, disks) = start().await;
-    disks[2].delay(400);
-    let is_known_as_slow = async || {
-        repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
-        let status =
-            cluster.dsctl(&["raft", "status", "m3", "--role", "queue", "-o", "json"]).await;
-        (status.json()["fsync_p50_us"].as_u64()? >= 400_000).then_some(())
-    };
-    cluster.wait_until("the median to rise", is_known_as_slow).await;
-    let ran = cluster.dsctl(&["raft", "transfer", "m3", "--role", "queue"]).await;
-    assert!(ran.expect(69).stderr.contains("the disk of m3 is slow"), "{ran}");
-}
-
 /// Returns a new fencing token, job token and cache version.
 async fn issue_numbers(cluster: &Cluster) -> [u64; 3] {
     let number = async |command: &str, pointer| {
@@ -149,39 +109,6 @@ async fn issue_numbers(cluster: &Cluster) -> [u64; 3] {
         number("queue pop before", "/items/0/receipt").await,
         number("cache set fenced x", "/version").await,
     ]
-}
-
-#[tokio::test]
-async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
-    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
-    for node in &mut cluster.nodes {
-        node.environment.push(("COUNT_FROM".to_owned(), String::new()));
-    }
-    machines::start_and_initialize(&mut cluster).await;
-    put(&cluster, "before").await;
-    cluster.kill_all();
-    let image = |node: &Node| node.data_dir.with_extension("image");
-    for node in &cluster.nodes {
-        fs::rename(&node.data_dir, image(node)).unwrap();
-    }
-
-    let mut issued = [0; 3];
-    for _ in 0..2 {
-        for node in &cluster.nodes {
-            let copy = Command::new("cp").arg("-a").arg(image(node)).arg(&node.data_dir).status();
-            assert!(copy.unwrap().success());
-        }
-        cluster.spawn_all().await;
-        machines::wait_until_all_roles_serve(&cluster).await;
-        let numbers = issue_numbers(&cluster).await;
-        assert!(
-            numbers.iter().zip(issued).all(|(new, old)| *new > old),
-            "{numbers:?} after {issued:?}"
-        );
-        issued = numbers;
-        cluster.kill_all();
-        cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
-    }
 }
 
 mod long {
@@ -374,5 +301,80 @@ mod long {
         repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;
         let (_, fix) = Diagnosis::wait_for_finding(&cluster, "but large ones do not, at m3").await;
         assert!(fix.contains("check the MTU"), "{fix}");
+    }
+
+    #[tokio::test]
+    async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
+        // A write that waited for this lease would time out.
+        let (cluster, disks) = start_with("CACHE_LEASE_MS=60000\n").await;
+        let at = |node: usize| {
+            CacheTestClient::new(client_of(vec![cluster.nodes[node].listen.clone()], "test"))
+        };
+        let writer = at(1);
+        let reader = at(2);
+        let reads_from = async |source| {
+            let has_source = async || {
+                (reader.get_with_version("k", None).await.ok()?.from == source).then_some(())
+            };
+            cluster.wait_until(&format!("a read from {source:?}"), has_source).await;
+        };
+        reads_from(Source::Shared).await;
+        disks[2].hang();
+        for value in (0..100).map(|number| number.to_string()) {
+            writer.set("k", &value).await.unwrap();
+            assert_eq!(reader.get("k").await.unwrap(), Some(value));
+        }
+        reads_from(Source::Memory).await;
+        disks[2].delay(0);
+        reads_from(Source::Shared).await;
+    }
+
+    #[tokio::test]
+    async fn a_leadership_transfer_to_the_only_node_with_a_slow_disk_is_refused() {
+        let (cluster, disks) = start().await;
+        disks[2].delay(400);
+        let is_known_as_slow = async || {
+            repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
+            let status =
+                cluster.dsctl(&["raft", "status", "m3", "--role", "queue", "-o", "json"]).await;
+            (status.json()["fsync_p50_us"].as_u64()? >= 400_000).then_some(())
+        };
+        cluster.wait_until("the median to rise", is_known_as_slow).await;
+        let ran = cluster.dsctl(&["raft", "transfer", "m3", "--role", "queue"]).await;
+        assert!(ran.expect(69).stderr.contains("the disk of m3 is slow"), "{ran}");
+    }
+
+    #[tokio::test]
+    async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
+        let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
+        for node in &mut cluster.nodes {
+            node.environment.push(("COUNT_FROM".to_owned(), String::new()));
+        }
+        machines::start_and_initialize(&mut cluster).await;
+        put(&cluster, "before").await;
+        cluster.kill_all();
+        let image = |node: &Node| node.data_dir.with_extension("image");
+        for node in &cluster.nodes {
+            fs::rename(&node.data_dir, image(node)).unwrap();
+        }
+
+        let mut issued = [0; 3];
+        for _ in 0..2 {
+            for node in &cluster.nodes {
+                let copy =
+                    Command::new("cp").arg("-a").arg(image(node)).arg(&node.data_dir).status();
+                assert!(copy.unwrap().success());
+            }
+            cluster.spawn_all().await;
+            machines::wait_until_all_roles_serve(&cluster).await;
+            let numbers = issue_numbers(&cluster).await;
+            assert!(
+                numbers.iter().zip(issued).all(|(new, old)| *new > old),
+                "{numbers:?} after {issued:?}"
+            );
+            issued = numbers;
+            cluster.kill_all();
+            cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
+        }
     }
 }

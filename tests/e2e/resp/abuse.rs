@@ -70,34 +70,6 @@ async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
     tokio::join!(flooding, other.expect(&[("SET other 1", "+OK"), ("GET other", "$1 1")]));
 }
 
-/// A client that has timed out writes at another node. Its first attempt must not undo that.
-#[tokio::test]
-async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
-    let nodes = Nodes::start(false, "").await;
-    let mut first = connect(&nodes, 0).await;
-    let mut second = connect(&nodes, 1).await;
-    first.ask("PING").await;
-    nodes.cluster.nodes[0].signal(Signal::STOP);
-    first.send(&frame(["SET", "k", "old"])).await;
-    first.half_close().await;
-    let write = async || nodes.at(1).set("probe", "x").await.ok();
-    nodes.cluster.wait_until("a write without the paused node", write).await;
-    // The node must be paused for long enough to notice that it has lost contact with the leader.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    second.expect(&[("SET k new", "+OK")]).await;
-    nodes.cluster.nodes[0].signal(Signal::CONT);
-    assert_eq!(first.reply().await, "");
-    nodes.wait_until_serving(3).await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(nodes.at(0).get("k").await.unwrap().as_deref(), Some("new"));
-
-    // A shell script also half-closes its connection, and must still get its replies.
-    let mut script = connect(&nodes, 0).await;
-    script.send(b"set k 'by script'\nget k\n").await;
-    script.half_close().await;
-    assert_eq!([script.reply().await, script.reply().await], ["+OK", "$9 by script"]);
-}
-
 #[tokio::test]
 async fn a_flush_ends_while_the_cache_has_no_majority() {
     let mut nodes = Nodes::start(false, "").await;
@@ -128,5 +100,33 @@ mod long {
         silent.expect(&[("EXISTS half", ":0")]).await;
         idle.expect(&[("PING", "+PONG")]).await;
         nodes.cluster.nodes[0].assert_no_panic();
+    }
+
+    /// A client that has timed out writes at another node. Its first attempt must not undo that.
+    #[tokio::test]
+    async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
+        let nodes = Nodes::start(false, "").await;
+        let mut first = connect(&nodes, 0).await;
+        let mut second = connect(&nodes, 1).await;
+        first.ask("PING").await;
+        nodes.cluster.nodes[0].signal(Signal::STOP);
+        first.send(&frame(["SET", "k", "old"])).await;
+        first.half_close().await;
+        let write = async || nodes.at(1).set("probe", "x").await.ok();
+        nodes.cluster.wait_until("a write without the paused node", write).await;
+        // The node must be paused for long enough to notice that it has lost contact with the leader.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        second.expect(&[("SET k new", "+OK")]).await;
+        nodes.cluster.nodes[0].signal(Signal::CONT);
+        assert_eq!(first.reply().await, "");
+        nodes.wait_until_serving(3).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        assert_eq!(nodes.at(0).get("k").await.unwrap().as_deref(), Some("new"));
+
+        // A shell script also half-closes its connection, and must still get its replies.
+        let mut script = connect(&nodes, 0).await;
+        script.send(b"set k 'by script'\nget k\n").await;
+        script.half_close().await;
+        assert_eq!([script.reply().await, script.reply().await], ["+OK", "$9 by script"]);
     }
 }

@@ -185,18 +185,7 @@ impl Drop for Project {
     }
 }
 
-#[tokio::test]
-async fn the_django_recipes_work_with_threads_and_large_pages() {
-    let mut program = python("redis-clients", "django_recipes.py");
-    let nodes = Nodes::start(false, "").await;
-    nodes.cluster.nodes[0].signal(rustix::process::Signal::STOP);
-    let write = async || nodes.at(1).set("probe", "x").await.ok();
-    nodes.cluster.wait_until("a write without the paused node", write).await;
-    program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
-    assert!(program.status().unwrap().success(), "see above");
-}
-
-/// `.config/nextest.toml` starts these early, and `tests/scripts/attempt` never retries them.
+/// `tests/scripts/attempt` never retries these.
 mod chaos {
     use super::*;
 
@@ -213,5 +202,20 @@ mod chaos {
             nodes.wait_until_serving(3).await;
             project.assert_progress(&format!("after the return of node {}", at + 1));
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_django_recipes_work_with_threads_and_large_pages() {
+        let mut program = python("redis-clients", "django_recipes.py");
+        let nodes = Nodes::start(false, "").await;
+        nodes.cluster.nodes[0].signal(rustix::process::Signal::STOP);
+        let write = async || nodes.at(1).set("probe", "x").await.ok();
+        nodes.cluster.wait_until("a write without the paused node", write).await;
+        program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
+        assert!(program.status().unwrap().success(), "see above");
     }
 }

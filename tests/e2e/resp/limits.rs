@@ -82,13 +82,17 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
     client.expect(&[("EXISTS a b c", ":0")]).await;
 }
 
-#[tokio::test]
-async fn oversized_writes_leave_no_stale_value() {
-    let nodes = Nodes::start(false, "").await;
-    for bytes in [600_000, 1_100_000] {
-        a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn oversized_writes_leave_no_stale_value() {
+        let nodes = Nodes::start(false, "").await;
+        for bytes in [600_000, 1_100_000] {
+            a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
+        }
+        unevictable_keys_survive_an_oversized_write(&nodes).await;
+        long_keys_are_cached_and_scanned(&nodes).await;
+        long_commands_leave_no_old_value(&nodes).await;
     }
-    unevictable_keys_survive_an_oversized_write(&nodes).await;
-    long_keys_are_cached_and_scanned(&nodes).await;
-    long_commands_leave_no_old_value(&nodes).await;
 }

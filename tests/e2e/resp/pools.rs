@@ -90,11 +90,6 @@ async fn check_idle_pool(cluster: &Cluster, greeting: &[&str]) {
     assert!(grown < RESERVE_KIB, "the node grew by {grown} KiB");
 }
 
-#[tokio::test]
-async fn idle_connections_hold_no_buffers() {
-    check_idle_pool(&start("").await, &["SELECT", "0"]).await;
-}
-
 mod long {
     use super::*;
 
@@ -143,5 +138,10 @@ mod long {
         pool.last_mut().unwrap().expect(&got.repeat(REPLIES)).await;
         let grown = peak_kib(&cluster) - before;
         assert!(grown < RESERVE_KIB / 2, "the node grew by {grown} KiB");
+    }
+
+    #[tokio::test]
+    async fn idle_connections_hold_no_buffers() {
+        check_idle_pool(&start("").await, &["SELECT", "0"]).await;
     }
 }

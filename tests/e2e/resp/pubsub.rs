@@ -170,32 +170,6 @@ async fn a_restore_disconnects_the_subscribers() {
 }
 
 #[tokio::test]
-async fn a_slow_subscriber_is_disconnected_and_delays_nobody() {
-    const MESSAGES: usize = 110;
-    let lines = "WRITE_STALL_MS=600000".to_owned();
-    let plan = Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() };
-    let cluster = Cluster::start_plan(plan).await;
-    wait_until_all_roles_serve(&cluster).await;
-    let open = async || Resp::open(&cluster.nodes[0].listen).await;
-    let (mut slow, mut quick, mut publisher) = (open().await, open().await, open().await);
-    confirm(&mut slow, "subscribe c", 1).await;
-    confirm(&mut quick, "subscribe c", 1).await;
-    let payload = "m".repeat(512 * 1024);
-    let expected = message("c", &payload);
-    for _ in 0..MESSAGES {
-        assert!(publisher.call(["PUBLISH", "c", &payload]).await.starts_with(':'));
-        assert!(quick.reply().await == expected);
-    }
-    cluster.nodes[0].wait_until_logged("it reads its messages too slowly").await;
-    let mut count = 0;
-    while slow.reply().await == expected {
-        count += 1;
-    }
-    assert!(count < MESSAGES - 60, "the backlog was dropped, but {count} messages arrived");
-    publisher.expect(&[("PUBLISH c m", ":1")]).await;
-}
-
-#[tokio::test]
 async fn a_node_without_the_cache_role_publishes_but_sends_subscribers_elsewhere() {
     let nodes = Nodes::start(false, "").await;
     let other = nodes.start_lock_node().await;
@@ -302,5 +276,31 @@ mod long {
         );
         assert_eq!(connect(&nodes, first).await.ask("SUBSCRIBE c").await, "");
         confirm(&mut sentinel, "subscribe +odown", 2).await;
+    }
+
+    #[tokio::test]
+    async fn a_slow_subscriber_is_disconnected_and_delays_nobody() {
+        const MESSAGES: usize = 110;
+        let lines = "WRITE_STALL_MS=600000".to_owned();
+        let plan = Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() };
+        let cluster = Cluster::start_plan(plan).await;
+        wait_until_all_roles_serve(&cluster).await;
+        let open = async || Resp::open(&cluster.nodes[0].listen).await;
+        let (mut slow, mut quick, mut publisher) = (open().await, open().await, open().await);
+        confirm(&mut slow, "subscribe c", 1).await;
+        confirm(&mut quick, "subscribe c", 1).await;
+        let payload = "m".repeat(512 * 1024);
+        let expected = message("c", &payload);
+        for _ in 0..MESSAGES {
+            assert!(publisher.call(["PUBLISH", "c", &payload]).await.starts_with(':'));
+            assert!(quick.reply().await == expected);
+        }
+        cluster.nodes[0].wait_until_logged("it reads its messages too slowly").await;
+        let mut count = 0;
+        while slow.reply().await == expected {
+            count += 1;
+        }
+        assert!(count < MESSAGES - 60, "the backlog was dropped, but {count} messages arrived");
+        publisher.expect(&[("PUBLISH c m", ":1")]).await;
     }
 }

@@ -285,16 +285,6 @@ async fn check_abandoned_delete_of_pinned_key(is_passed_on: bool) {
     wait_for_reply(&nodes, &format!("GET {lock}"), "$-1").await;
 }
 
-#[tokio::test]
-async fn an_abandoned_delete_completes_when_forwarded_by_another_node() {
-    check_abandoned_delete_of_pinned_key(true).await;
-}
-
-#[tokio::test]
-async fn an_abandoned_delete_completes_when_queued_behind_a_flush() {
-    check_abandoned_delete_of_pinned_key(false).await;
-}
-
 /// Waits until the store holds exactly `keys` keys. Unlike `DBSIZE`, this count includes keys that
 /// are still being removed.
 async fn wait_for_key_count(nodes: &Nodes, keys: u64) {
@@ -377,5 +367,15 @@ mod long {
         for key in [&keys[0], &keys[599]] {
             wait_for_reply(&nodes, &format!("PERSIST {key}"), ":1").await;
         }
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_delete_completes_when_forwarded_by_another_node() {
+        check_abandoned_delete_of_pinned_key(true).await;
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_delete_completes_when_queued_behind_a_flush() {
+        check_abandoned_delete_of_pinned_key(false).await;
     }
 }

@@ -163,60 +163,67 @@ async fn a_script_has_only_the_rights_of_its_token() {
     cluster.nodes[0].wait_until_logged("FLUSHDB or FLUSHALL in a script").await;
 }
 
-#[tokio::test]
-async fn a_runaway_script_has_no_effect_and_starves_nobody() {
-    let mut nodes = Nodes::start(false, "").await;
-    for at in 0..3 {
-        let node = nodes.cluster.node(at);
-        node.kill();
-        // 3 GiB of private memory, most of which is address space that the allocator reserves.
-        node.ulimit = Some("-d 3145728".to_owned());
-        node.spawn();
-    }
-    nodes.wait_until_serving(3).await;
-    let mut client = connect(&nodes, 0).await;
-    // A single allocation of 80 MiB. A growing string could reach the time limit first.
-    let greedy =
-        format!("local s = string.rep(string.rep('x', 1024), 1024) return s{}", "..s".repeat(79));
-    for (body, why) in [
-        ("local function f() return 1 + f() end f()", "nested too deeply"),
-        (&greedy, "64 MiB"),
-        ("while true do pcall(function() while true do end end) end", "time limit"),
-    ] {
-        let script = format!("redis.call('set', 'effect', 1) {body}");
-        assert_error(&eval(&mut client, &script, "0").await, why);
-        assert_error(&client.call(["EVAL_RO", body, "0"]).await, why);
-    }
+mod long {
+    use super::*;
 
-    // One client repeats its script, and the others send a new source each time. If each of these
-    // got its full second, the writes below would time out behind them.
-    let repeat = async {
+    #[tokio::test]
+    async fn a_runaway_script_has_no_effect_and_starves_nobody() {
+        let mut nodes = Nodes::start(false, "").await;
+        for at in 0..3 {
+            let node = nodes.cluster.node(at);
+            node.kill();
+            // 3 GiB of private memory, most of which is address space that the allocator reserves.
+            node.ulimit = Some("-d 3145728".to_owned());
+            node.spawn();
+        }
+        nodes.wait_until_serving(3).await;
         let mut client = connect(&nodes, 0).await;
-        let endless = "redis.call('set', 'effect', 1) while true do end";
-        for _ in 0..20 {
-            if eval(&mut client, endless, "0").await.contains("is refused for") {
-                return;
+        // A single allocation of 80 MiB. A growing string could reach the time limit first.
+        let greedy = format!(
+            "local s = string.rep(string.rep('x', 1024), 1024) return s{}",
+            "..s".repeat(79)
+        );
+        for (body, why) in [
+            ("local function f() return 1 + f() end f()", "nested too deeply"),
+            (&greedy, "64 MiB"),
+            ("while true do pcall(function() while true do end end) end", "time limit"),
+        ] {
+            let script = format!("redis.call('set', 'effect', 1) {body}");
+            assert_error(&eval(&mut client, &script, "0").await, why);
+            assert_error(&client.call(["EVAL_RO", body, "0"]).await, why);
+        }
+
+        // One client repeats its script, and the others send a new source each time. If each of these
+        // got its full second, the writes below would time out behind them.
+        let repeat = async {
+            let mut client = connect(&nodes, 0).await;
+            let endless = "redis.call('set', 'effect', 1) while true do end";
+            for _ in 0..20 {
+                if eval(&mut client, endless, "0").await.contains("is refused for") {
+                    return;
+                }
             }
+            panic!("the script was never paused");
+        };
+        let vary = join_all((0..24).map(async |number| {
+            let mut client = connect(&nodes, 0).await;
+            for round in 0..3 {
+                let endless =
+                    format!("redis.call('set', 'effect', {number}.{round}) while 1 do end");
+                assert_error(&eval(&mut client, &endless, "0").await, "time limit");
+            }
+        }));
+        let work = join_all((0..3).map(async |at| {
+            let mut client = connect(&nodes, at).await;
+            for _ in 0..5 {
+                assert_eq!(client.ask(&format!("SET lock{at} me NX PX 600000")).await, "+OK");
+                assert_eq!(client.ask(&format!("DELEX lock{at} IFEQ me")).await, ":1");
+            }
+        }));
+        tokio::join!(repeat, vary, work);
+        client.expect(&[("EXISTS effect", ":0")]).await;
+        for node in &mut nodes.cluster.nodes {
+            assert!(node.is_running(), "{}", node.tail(20));
         }
-        panic!("the script was never paused");
-    };
-    let vary = join_all((0..24).map(async |number| {
-        let mut client = connect(&nodes, 0).await;
-        for round in 0..3 {
-            let endless = format!("redis.call('set', 'effect', {number}.{round}) while 1 do end");
-            assert_error(&eval(&mut client, &endless, "0").await, "time limit");
-        }
-    }));
-    let work = join_all((0..3).map(async |at| {
-        let mut client = connect(&nodes, at).await;
-        for _ in 0..5 {
-            assert_eq!(client.ask(&format!("SET lock{at} me NX PX 600000")).await, "+OK");
-            assert_eq!(client.ask(&format!("DELEX lock{at} IFEQ me")).await, ":1");
-        }
-    }));
-    tokio::join!(repeat, vary, work);
-    client.expect(&[("EXISTS effect", ":0")]).await;
-    for node in &mut nodes.cluster.nodes {
-        assert!(node.is_running(), "{}", node.tail(20));
     }
 }

@@ -20,23 +20,6 @@ async fn start_with_paused_node() -> Nodes {
 }
 
 #[tokio::test]
-async fn an_abandoned_write_never_overwrites_a_later_one() {
-    let nodes = start_with_paused_node().await;
-    let pipeline = ["DEL first", "SET second earlier"];
-    let mut abandoned = connect(&nodes, 0).await;
-    // Otherwise a stalled node could accept both connections at once, and read the second first.
-    assert_eq!(abandoned.ask("PING").await, "+PONG");
-    drop(timeout(Duration::from_millis(100), abandoned.pipeline(&pipeline)).await);
-    drop(abandoned);
-    let mut client = connect(&nodes, 0).await;
-    assert_eq!(client.ask("SET second later").await, "+OK");
-    // Give the node time to finish the abandoned pipeline.
-    sleep(Duration::from_secs(2)).await;
-    let value = client.ask("GET second").await;
-    assert!(["$5 later", "$-1"].contains(&value.as_str()), "{value}");
-}
-
-#[tokio::test]
 async fn a_transaction_that_is_too_large_to_be_atomic_takes_effect_in_order() {
     let nodes = start_with_paused_node().await;
     let filler = vec!["SET other x"; 5_000];
@@ -55,4 +38,25 @@ async fn a_transaction_that_is_too_large_to_be_atomic_takes_effect_in_order() {
         }
     };
     tokio::join!(writing, reading);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_write_never_overwrites_a_later_one() {
+        let nodes = start_with_paused_node().await;
+        let pipeline = ["DEL first", "SET second earlier"];
+        let mut abandoned = connect(&nodes, 0).await;
+        // Otherwise a stalled node could accept both connections at once, and read the second first.
+        assert_eq!(abandoned.ask("PING").await, "+PONG");
+        drop(timeout(Duration::from_millis(100), abandoned.pipeline(&pipeline)).await);
+        drop(abandoned);
+        let mut client = connect(&nodes, 0).await;
+        assert_eq!(client.ask("SET second later").await, "+OK");
+        // Give the node time to finish the abandoned pipeline.
+        sleep(Duration::from_secs(2)).await;
+        let value = client.ask("GET second").await;
+        assert!(["$5 later", "$-1"].contains(&value.as_str()), "{value}");
+    }
 }

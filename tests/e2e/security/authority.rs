@@ -127,25 +127,6 @@ async fn fingerprint_from_dsctl(authority: &Authority) -> Fingerprint {
 }
 
 #[tokio::test]
-async fn a_node_with_all_roles_needs_a_certificate_that_lists_every_role() {
-    let authority = Authority::new();
-    let authorities = vec![fingerprint_from_dsctl(&authority).await];
-    Access { authorities, ..Access::of(&[SECRET], Right::Admin) }.enter();
-    let mut cluster = machines::prepare(2, 2, &format!("CLUSTER_SECRET={}", SECRET.print()));
-    let node = cluster.node(0);
-    append_settings(node, &authority.tls_settings("m1", "dsync://prod/lock/m1"));
-    node.spawn();
-    assert_eq!(node.exit_code(Duration::from_secs(20)).await, 78, "{}", node.tail(20));
-    assert!(node.logged().contains("dsync://CLUSTER/queue/m1"), "{}", node.tail(20));
-
-    let uris = |node: &str| Role::ALL.map(|role| format!("dsync://prod/{role}/{node}")).join(" ");
-    authority.tls_settings("m1", &uris("m1"));
-    append_settings(cluster.node(1), &authority.tls_settings("m2", &uris("m2")));
-    machines::start_and_initialize(&mut cluster).await;
-    machines::put(&cluster, "a").await;
-}
-
-#[tokio::test]
 async fn nodes_with_a_custom_ca_must_match_their_node_and_cluster_names() {
     let authority = Authority::new();
     let authorities = vec![fingerprint_from_dsctl(&authority).await];
@@ -420,5 +401,25 @@ mod long {
         cluster.wait_for_convergence().await;
         cluster.dsctl(&["lock", "acquire", "b", "--timeout", "20s"]).await.expect(0);
         assert!(cluster.nodes.iter().skip(1).all(|node| node.start_count() == 1));
+    }
+
+    #[tokio::test]
+    async fn a_node_with_all_roles_needs_a_certificate_that_lists_every_role() {
+        let authority = Authority::new();
+        let authorities = vec![fingerprint_from_dsctl(&authority).await];
+        Access { authorities, ..Access::of(&[SECRET], Right::Admin) }.enter();
+        let mut cluster = machines::prepare(2, 2, &format!("CLUSTER_SECRET={}", SECRET.print()));
+        let node = cluster.node(0);
+        append_settings(node, &authority.tls_settings("m1", "dsync://prod/lock/m1"));
+        node.spawn();
+        assert_eq!(node.exit_code(Duration::from_secs(20)).await, 78, "{}", node.tail(20));
+        assert!(node.logged().contains("dsync://CLUSTER/queue/m1"), "{}", node.tail(20));
+
+        let uris =
+            |node: &str| Role::ALL.map(|role| format!("dsync://prod/{role}/{node}")).join(" ");
+        authority.tls_settings("m1", &uris("m1"));
+        append_settings(cluster.node(1), &authority.tls_settings("m2", &uris("m2")));
+        machines::start_and_initialize(&mut cluster).await;
+        machines::put(&cluster, "a").await;
     }
 }

@@ -174,40 +174,6 @@ async fn the_tokens_file_stays_world_readable_with_any_umask() {
     }
 }
 
-/// `dsctl` replaces the tokens file as a whole, so a node that uses a hard link keeps the old file.
-#[tokio::test]
-async fn doctor_reports_a_node_with_a_stale_or_invalid_tokens_file() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let [file, linked] = ["tokens", "linked"].map(|name| folder.path().join(name));
-    let path = file.to_str().unwrap();
-    for name in ["ci", "bot"] {
-        let make = ["token", "create", name, "--role", "writer", "--file", path];
-        dsctl::run("", &make).await.expect(0);
-    }
-    std::fs::hard_link(&file, &linked).unwrap();
-    Access::of(&[secret(1)], Right::Admin).enter();
-    let plan = Plan { lines: security_settings(1, Some(&file)), ..Plan::default() };
-    let mut cluster = Cluster::prepare(plan);
-    cluster.nodes[2].edit_env_file(path, linked.to_str().unwrap());
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let revoked = cluster.dsctl(&["token", "revoke", "ci", "--file", path]).await;
-    assert!(revoked.expect(0).stderr.contains("3 of 3 nodes already refuse it"), "{revoked}");
-    cluster.dsctl(&["token", "create", "new", "--role", "writer", "--file", path]).await.expect(0);
-    let health = ["doctor", "cluster", "health", "-o", "json"];
-    let differs = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-009").then_some(());
-    cluster.wait_until("the doctor to tell that they differ", differs).await;
-    // If the file has an invalid line, the node keeps its previous tokens.
-    std::fs::write(&linked, "writer bot\n").unwrap();
-    let broken = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-008").then_some(());
-    cluster.wait_until("the doctor to tell of it", broken).await;
-    // Copying the current file over the broken one clears both findings.
-    std::fs::copy(&file, &linked).unwrap();
-    let repaired =
-        async || (!cluster.dsctl(&health).await.stdout.contains("DS-SEC-00")).then_some(());
-    cluster.wait_until("the doctor to find nothing", repaired).await;
-}
-
 /// Starts a proxy to `to`. Returns its address, and the bytes that each client has sent.
 async fn start_recording_proxy(to: String) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -326,5 +292,48 @@ mod basic {
             };
             cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// `dsctl` replaces the tokens file as a whole, so a node that uses a hard link keeps the old file.
+    #[tokio::test]
+    async fn doctor_reports_a_node_with_a_stale_or_invalid_tokens_file() {
+        let folder = tempfile::TempDir::new().unwrap();
+        let [file, linked] = ["tokens", "linked"].map(|name| folder.path().join(name));
+        let path = file.to_str().unwrap();
+        for name in ["ci", "bot"] {
+            let make = ["token", "create", name, "--role", "writer", "--file", path];
+            dsctl::run("", &make).await.expect(0);
+        }
+        std::fs::hard_link(&file, &linked).unwrap();
+        Access::of(&[secret(1)], Right::Admin).enter();
+        let plan = Plan { lines: security_settings(1, Some(&file)), ..Plan::default() };
+        let mut cluster = Cluster::prepare(plan);
+        cluster.nodes[2].edit_env_file(path, linked.to_str().unwrap());
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let revoked = cluster.dsctl(&["token", "revoke", "ci", "--file", path]).await;
+        assert!(revoked.expect(0).stderr.contains("3 of 3 nodes already refuse it"), "{revoked}");
+        cluster
+            .dsctl(&["token", "create", "new", "--role", "writer", "--file", path])
+            .await
+            .expect(0);
+        let health = ["doctor", "cluster", "health", "-o", "json"];
+        let differs =
+            async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-009").then_some(());
+        cluster.wait_until("the doctor to tell that they differ", differs).await;
+        // If the file has an invalid line, the node keeps its previous tokens.
+        std::fs::write(&linked, "writer bot\n").unwrap();
+        let broken =
+            async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-008").then_some(());
+        cluster.wait_until("the doctor to tell of it", broken).await;
+        // Copying the current file over the broken one clears both findings.
+        std::fs::copy(&file, &linked).unwrap();
+        let repaired =
+            async || (!cluster.dsctl(&health).await.stdout.contains("DS-SEC-00")).then_some(());
+        cluster.wait_until("the doctor to find nothing", repaired).await;
     }
 }

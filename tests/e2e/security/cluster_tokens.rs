@@ -90,11 +90,6 @@ async fn assert_revoked_name_can_be_reused(cluster: &Cluster, old: &Token) {
 }
 
 #[tokio::test]
-async fn token_changes_reach_every_node_with_all_roles() {
-    assert_token_changes_reach_every_node(machines::start(3, &enable_cluster_secret()).await).await;
-}
-
-#[tokio::test]
 async fn token_changes_reach_every_lock_node() {
     assert_token_changes_reach_every_node(
         Cluster::start_plan(Plan { lines: enable_cluster_secret(), ..Plan::default() }).await,
@@ -245,20 +240,6 @@ async fn revoke_by_node_files(nodes: &mut [&mut Node]) -> i32 {
 }
 
 #[tokio::test]
-async fn a_revocation_needs_a_node_of_each_role_in_the_node_files() {
-    let mut roles = Vec::new();
-    for role in [Role::Lock, Role::Cache, Role::Queue] {
-        let lines = format!("{}STORE=raft\nNODE_TYPE={role}\n", enable_cluster_secret());
-        let plan = Plan { size: 1, role: Some(role), lines, ..Plan::default() };
-        roles.push(Cluster::start_plan(plan).await);
-    }
-    let mut nodes: Vec<_> = roles.iter_mut().flat_map(|role| &mut role.nodes).collect();
-    assert_eq!(revoke_by_node_files(&mut nodes).await, 75);
-    let mut all_roles = machines::start(3, &enable_cluster_secret()).await;
-    assert_eq!(revoke_by_node_files(&mut all_roles.nodes.iter_mut().collect::<Vec<_>>()).await, 0);
-}
-
-#[tokio::test]
 async fn a_revocation_reaches_all_nodes_through_one_endpoint_per_role() {
     let of = |size, role| Plan {
         size,
@@ -334,5 +315,28 @@ mod long {
             assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
             assert_eq!(accepts_token(&cluster.nodes[0], &token).await, Some(false));
         }
+    }
+
+    #[tokio::test]
+    async fn token_changes_reach_every_node_with_all_roles() {
+        assert_token_changes_reach_every_node(machines::start(3, &enable_cluster_secret()).await)
+            .await;
+    }
+
+    #[tokio::test]
+    async fn a_revocation_needs_a_node_of_each_role_in_the_node_files() {
+        let mut roles = Vec::new();
+        for role in [Role::Lock, Role::Cache, Role::Queue] {
+            let lines = format!("{}STORE=raft\nNODE_TYPE={role}\n", enable_cluster_secret());
+            let plan = Plan { size: 1, role: Some(role), lines, ..Plan::default() };
+            roles.push(Cluster::start_plan(plan).await);
+        }
+        let mut nodes: Vec<_> = roles.iter_mut().flat_map(|role| &mut role.nodes).collect();
+        assert_eq!(revoke_by_node_files(&mut nodes).await, 75);
+        let mut all_roles = machines::start(3, &enable_cluster_secret()).await;
+        assert_eq!(
+            revoke_by_node_files(&mut all_roles.nodes.iter_mut().collect::<Vec<_>>()).await,
+            0
+        );
     }
 }

@@ -159,37 +159,6 @@ async fn idle_clients_do_not_block_connections_between_nodes() {
     drop(idle);
 }
 
-/// Connections between nodes are limited, so concurrent forwarded requests must share a few of
-/// them, even if the requests time out quickly.
-#[tokio::test]
-async fn forwarded_requests_share_connections_to_the_leader() {
-    let cluster = Cluster::start(3).await;
-    let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
-    let follower = cluster.nodes.iter().find(|node| node.name != leader.name).unwrap();
-    let connection = connect(&follower.listen).await;
-    let ask = |limit: u64| {
-        let level = LogLevel::Error;
-        let head = RequestHeader { target: Some(leader.name.clone()), ..RequestHeader::default() };
-        let logs = AdminRequest::Logs {
-            after: 1 << 40,
-            level,
-            events_only: false,
-            limit: 1,
-            wait_ms: 4_000,
-        };
-        connection.admin(head, logs, Duration::from_millis(limit))
-    };
-    let before = connection_count(&leader.metrics).await;
-    for _ in 0..3 {
-        join_all((0..60).map(|_| ask(100))).await;
-    }
-    let (_, during) = tokio::join!(join_all((0..60).map(|_| ask(6_000))), async {
-        sleep(Duration::from_millis(2_500)).await;
-        connection_count(&leader.metrics).await
-    });
-    assert!(during <= before + 4, "{before} connections before, {during} during it");
-}
-
 /// Returns a node's number of client and forwarding connections, after its metrics have updated.
 async fn connection_count(metrics: &str) -> u64 {
     sleep(Duration::from_millis(1_200)).await;
@@ -279,5 +248,37 @@ mod long {
         drop(idle);
         before.retain(|(pid, _)| Some(*pid) != dead);
         wait_for_resources_to_be_freed(&cluster, &before).await;
+    }
+
+    /// Connections between nodes are limited, so concurrent forwarded requests must share a few of
+    /// them, even if the requests time out quickly.
+    #[tokio::test]
+    async fn forwarded_requests_share_connections_to_the_leader() {
+        let cluster = Cluster::start(3).await;
+        let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
+        let follower = cluster.nodes.iter().find(|node| node.name != leader.name).unwrap();
+        let connection = connect(&follower.listen).await;
+        let ask = |limit: u64| {
+            let level = LogLevel::Error;
+            let head =
+                RequestHeader { target: Some(leader.name.clone()), ..RequestHeader::default() };
+            let logs = AdminRequest::Logs {
+                after: 1 << 40,
+                level,
+                events_only: false,
+                limit: 1,
+                wait_ms: 4_000,
+            };
+            connection.admin(head, logs, Duration::from_millis(limit))
+        };
+        let before = connection_count(&leader.metrics).await;
+        for _ in 0..3 {
+            join_all((0..60).map(|_| ask(100))).await;
+        }
+        let (_, during) = tokio::join!(join_all((0..60).map(|_| ask(6_000))), async {
+            sleep(Duration::from_millis(2_500)).await;
+            connection_count(&leader.metrics).await
+        });
+        assert!(during <= before + 4, "{before} connections before, {during} during it");
     }
 }

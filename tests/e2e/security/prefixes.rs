@@ -8,31 +8,6 @@ use dsync_harness::process::web::Web;
 use super::cluster_tokens::{create_admin_token, enable_cluster_secret};
 use crate::raft::memory::fill_backlog;
 
-#[tokio::test]
-async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names() {
-    let cluster = machines::start(3, &(enable_cluster_secret() + "MAX_MEMORY_BYTES=48MiB")).await;
-    let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
-    let authorization = format!("Bearer {}", token.expose());
-    let ask = async |line: &str, body: &[u8]| {
-        let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
-        web.send_request(line, &[("Authorization", &authorization)], body).await;
-        web.read_response().await.unwrap()
-    };
-    let report = ask("GET /v1/doctor/cluster/health", b"").await.json();
-    let checks = report["checks"].as_array().unwrap();
-    let has_wrong_peers =
-        checks.iter().any(|it| it["id"] == "DS-NET-008" && it["status"] == "fail");
-    assert!(!has_wrong_peers, "{report}");
-
-    fill_backlog(&cluster).await;
-    let push = async || {
-        let answer = ask("POST /v1/queue/push/web/mails", &vec![b'x'; 200_000]).await;
-        (answer.status == 429).then(|| answer.text())
-    };
-    let refusal = cluster.wait_until("a push to be refused", push).await;
-    assert!(refusal.contains("is full") && !refusal.contains("backlog"), "{refusal}");
-}
-
 mod long {
     use super::*;
 
@@ -58,5 +33,31 @@ mod long {
         .await;
         let report = web.read_response().await.unwrap().text();
         assert!(report.contains("web/report") && !report.contains("billing"), "{report}");
+    }
+
+    #[tokio::test]
+    async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names() {
+        let cluster =
+            machines::start(3, &(enable_cluster_secret() + "MAX_MEMORY_BYTES=48MiB")).await;
+        let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
+        let authorization = format!("Bearer {}", token.expose());
+        let ask = async |line: &str, body: &[u8]| {
+            let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
+            web.send_request(line, &[("Authorization", &authorization)], body).await;
+            web.read_response().await.unwrap()
+        };
+        let report = ask("GET /v1/doctor/cluster/health", b"").await.json();
+        let checks = report["checks"].as_array().unwrap();
+        let has_wrong_peers =
+            checks.iter().any(|it| it["id"] == "DS-NET-008" && it["status"] == "fail");
+        assert!(!has_wrong_peers, "{report}");
+
+        fill_backlog(&cluster).await;
+        let push = async || {
+            let answer = ask("POST /v1/queue/push/web/mails", &vec![b'x'; 200_000]).await;
+            (answer.status == 429).then(|| answer.text())
+        };
+        let refusal = cluster.wait_until("a push to be refused", push).await;
+        assert!(refusal.contains("is full") && !refusal.contains("backlog"), "{refusal}");
     }
 }

@@ -42,13 +42,6 @@ fn a_full_state_machine_recovers_without_an_operator() {
     }
 }
 
-#[test]
-fn a_full_queue_closes_no_other_in_the_state_machine() {
-    for payload_bytes in [1, 30_000] {
-        check_neighbours(&mut InMachine::new(Format::LATEST), payload_bytes);
-    }
-}
-
 #[tokio::test]
 async fn a_full_queue_closes_no_other_in_redis() {
     for payload_bytes in [1, 30_000] {
@@ -71,32 +64,6 @@ fn the_checker_detects_that_format_6_loses_jobs_and_blocks_ids() {
     }
 }
 
-/// Format 3 has the rules of release 0.1.1, and the simulated callers behave like that release's
-/// clients.
-#[test]
-fn the_checker_detects_the_known_bugs_of_format_3() {
-    let mut found = BTreeMap::<Promise, u32>::new();
-    for broken in (0..1_000).filter_map(|seed| run_on_state_machine(seed, Format(3)).err()) {
-        *found.entry(broken.promise).or_default() += 1;
-    }
-    println!("{found:#?}");
-    for promise in [
-        Promise::SettingStays,
-        Promise::OwnEnd,
-        Promise::ResultOrError,
-        Promise::GivenBack,
-        Promise::Replaced,
-        Promise::GroupOrder,
-        Promise::GroupLimit,
-        Promise::NotStuck,
-        Promise::DropsOldest,
-        Promise::DiesForACause,
-        Promise::WholeExport,
-    ] {
-        assert!(found.contains_key(&promise), "{promise:?} is not in {found:#?}");
-    }
-}
-
 mod long {
     use super::*;
 
@@ -113,5 +80,38 @@ mod long {
         let server = Redis::start(RedisPlan::default()).await;
         let mut store = InRedis::new(&server);
         assert_no_promise_is_broken(seeds(40).map(|seed| history(seed, &mut store)));
+    }
+
+    #[test]
+    fn a_full_queue_closes_no_other_in_the_state_machine() {
+        for payload_bytes in [1, 30_000] {
+            check_neighbours(&mut InMachine::new(Format::LATEST), payload_bytes);
+        }
+    }
+
+    /// Format 3 has the rules of release 0.1.1, and the simulated callers behave like that release's
+    /// clients.
+    #[test]
+    fn the_checker_detects_the_known_bugs_of_format_3() {
+        let mut found = BTreeMap::<Promise, u32>::new();
+        for broken in (0..1_000).filter_map(|seed| run_on_state_machine(seed, Format(3)).err()) {
+            *found.entry(broken.promise).or_default() += 1;
+        }
+        println!("{found:#?}");
+        for promise in [
+            Promise::SettingStays,
+            Promise::OwnEnd,
+            Promise::ResultOrError,
+            Promise::GivenBack,
+            Promise::Replaced,
+            Promise::GroupOrder,
+            Promise::GroupLimit,
+            Promise::NotStuck,
+            Promise::DropsOldest,
+            Promise::DiesForACause,
+            Promise::WholeExport,
+        ] {
+            assert!(found.contains_key(&promise), "{promise:?} is not in {found:#?}");
+        }
     }
 }

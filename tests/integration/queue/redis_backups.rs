@@ -107,33 +107,6 @@ impl Store {
 }
 
 #[tokio::test]
-async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
-    for at_once in [false, true] {
-        let mut store = Store::new().await;
-        // Under a limit, a delivery would also change the job's standing in its group.
-        let settings = Settings { max_per_group: 0, ..Settings::default() };
-        store.run(Command::Configure { settings });
-        store.push(job("earlier", "x"));
-        store.drain(at_once);
-        for number in 0..700 {
-            let group = (number % 2 == 0).then(|| store.queue.clone());
-            let headers = vec![("name".to_owned(), number.to_string())];
-            store.push(NewJob { group, headers, ..job(&number.to_string(), vec![b'x'; number]) });
-        }
-        let before = store.export(None);
-        assert!(store.step(1, BackupStep::Begin).await);
-        store.push(job("later", "x"));
-        store.drain(at_once);
-        store.push(job("latest", "later"));
-
-        assert_eq!(store.export(Some(1)), before);
-        assert_eq!(store.payloads(None), ["later"]);
-        assert!(store.step(1, BackupStep::Renew).await && store.step(1, BackupStep::End).await);
-        assert_eq!(store.keys_of_backups(), [""; 0]);
-    }
-}
-
-#[tokio::test]
 async fn a_backup_does_not_see_what_becomes_of_an_id() {
     const IDS: [&str; 3] = ["replaced", "followed", "cancelled"];
     for (delay_ms, is_leased) in [(0, false), (0, true), (600_000, false)] {
@@ -234,4 +207,39 @@ async fn the_copies_count_as_memory_of_their_queue_and_evict_no_dead_letter() {
     assert_eq!(store.run(trim.clone()), Outcome::Moved(0));
     assert!(store.step(1, BackupStep::End).await);
     assert_eq!(store.run(trim), Outcome::Moved(1));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
+        for at_once in [false, true] {
+            let mut store = Store::new().await;
+            // Under a limit, a delivery would also change the job's standing in its group.
+            let settings = Settings { max_per_group: 0, ..Settings::default() };
+            store.run(Command::Configure { settings });
+            store.push(job("earlier", "x"));
+            store.drain(at_once);
+            for number in 0..700 {
+                let group = (number % 2 == 0).then(|| store.queue.clone());
+                let headers = vec![("name".to_owned(), number.to_string())];
+                store.push(NewJob {
+                    group,
+                    headers,
+                    ..job(&number.to_string(), vec![b'x'; number])
+                });
+            }
+            let before = store.export(None);
+            assert!(store.step(1, BackupStep::Begin).await);
+            store.push(job("later", "x"));
+            store.drain(at_once);
+            store.push(job("latest", "later"));
+
+            assert_eq!(store.export(Some(1)), before);
+            assert_eq!(store.payloads(None), ["later"]);
+            assert!(store.step(1, BackupStep::Renew).await && store.step(1, BackupStep::End).await);
+            assert_eq!(store.keys_of_backups(), [""; 0]);
+        }
+    }
 }

@@ -132,59 +132,6 @@ async fn batches_of_the_maximum_size_are_applied() {
     run_and_compare(&mut twins, Command::Purge);
 }
 
-/// With mixed TTLs, the entries of expired jobs stay in the lists among those of live jobs.
-#[tokio::test]
-async fn stale_list_entries_of_expired_jobs_are_skipped() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load(&server);
-    let mut twins = Differential::new("stale", BEGIN_MS, &mut scripts);
-    let short = |n: u64| if n % 3 == 1 { 100 } else { 0 };
-    run_and_compare(&mut twins, push((0..900).map(|n| NewJob { ttl_ms: short(n), ..job(n) })));
-    twins.now += 100;
-    run_and_compare(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
-    // Push the same IDs again, behind their stale entries.
-    run_and_compare(&mut twins, push((0..900).map(job)));
-    for request in 0..20 {
-        let some = receipts(&run_and_compare(&mut twins, pop(request, 40, 60_000)));
-        if request % 2 == 0 {
-            run_and_compare(&mut twins, Command::Release { receipts: some });
-        }
-    }
-    for skip in [0, 1, 250, 499, 5_000] {
-        let page = twins.page_query(dsync_core::queue::State::Ready, skip, 20);
-        twins.compare_queries(&[page]).unwrap();
-    }
-    let limits = Limits { max_jobs: 1, overflow: Overflow::DropOldest, ..Limits::default() };
-    run_and_compare(&mut twins, Command::Limit { limits });
-    run_and_compare(&mut twins, push((2_000..2_050).map(job)));
-}
-
-/// The memory for acknowledged IDs is freed soon after they leave the deduplication window.
-#[tokio::test]
-async fn acknowledged_ids_are_freed_after_the_dedup_window() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load(&server);
-    let mut twins = Differential::new("window", BEGIN_MS, &mut scripts);
-    for (round, dedup_ms) in [5_000, 5_000, 700, 60_000, 0, 1, 5_000].into_iter().enumerate() {
-        run_and_compare(
-            &mut twins,
-            Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } },
-        );
-        for step in 0..30_u64 {
-            let number = u64::try_from(round).unwrap() * 100 + step;
-            run_and_compare(&mut twins, push([job(number), job(number.saturating_sub(7))]));
-            let all = receipts(&run_and_compare(&mut twins, pop(u128::from(number), 9, 5_000)));
-            run_and_compare(&mut twins, Command::ack(all));
-            twins.now += 333;
-        }
-    }
-    twins.now += 200_000;
-    run_and_compare(&mut twins, push([job(1)]));
-    let left: Vec<String> =
-        redis::cmd("KEYS").arg("*window:t*").query(scripts.connection()).unwrap();
-    assert!(left.is_empty(), "{left:?}");
-}
-
 #[tokio::test]
 async fn a_ready_job_takes_little_memory() {
     let server = Redis::start(RedisPlan::default()).await;
@@ -356,4 +303,61 @@ async fn the_number_of_queues_per_partition_is_limited() {
         matches!(&done.outcomes[..], [Outcome::LimitReached(_), Outcome::Invalid(_)]),
         "{done:?}"
     );
+}
+
+mod long {
+    use super::*;
+
+    /// With mixed TTLs, the entries of expired jobs stay in the lists among those of live jobs.
+    #[tokio::test]
+    async fn stale_list_entries_of_expired_jobs_are_skipped() {
+        let server = Redis::start(RedisPlan::default()).await;
+        let mut scripts = Scripts::load(&server);
+        let mut twins = Differential::new("stale", BEGIN_MS, &mut scripts);
+        let short = |n: u64| if n % 3 == 1 { 100 } else { 0 };
+        run_and_compare(&mut twins, push((0..900).map(|n| NewJob { ttl_ms: short(n), ..job(n) })));
+        twins.now += 100;
+        run_and_compare(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
+        // Push the same IDs again, behind their stale entries.
+        run_and_compare(&mut twins, push((0..900).map(job)));
+        for request in 0..20 {
+            let some = receipts(&run_and_compare(&mut twins, pop(request, 40, 60_000)));
+            if request % 2 == 0 {
+                run_and_compare(&mut twins, Command::Release { receipts: some });
+            }
+        }
+        for skip in [0, 1, 250, 499, 5_000] {
+            let page = twins.page_query(dsync_core::queue::State::Ready, skip, 20);
+            twins.compare_queries(&[page]).unwrap();
+        }
+        let limits = Limits { max_jobs: 1, overflow: Overflow::DropOldest, ..Limits::default() };
+        run_and_compare(&mut twins, Command::Limit { limits });
+        run_and_compare(&mut twins, push((2_000..2_050).map(job)));
+    }
+
+    /// The memory for acknowledged IDs is freed soon after they leave the deduplication window.
+    #[tokio::test]
+    async fn acknowledged_ids_are_freed_after_the_dedup_window() {
+        let server = Redis::start(RedisPlan::default()).await;
+        let mut scripts = Scripts::load(&server);
+        let mut twins = Differential::new("window", BEGIN_MS, &mut scripts);
+        for (round, dedup_ms) in [5_000, 5_000, 700, 60_000, 0, 1, 5_000].into_iter().enumerate() {
+            run_and_compare(
+                &mut twins,
+                Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } },
+            );
+            for step in 0..30_u64 {
+                let number = u64::try_from(round).unwrap() * 100 + step;
+                run_and_compare(&mut twins, push([job(number), job(number.saturating_sub(7))]));
+                let all = receipts(&run_and_compare(&mut twins, pop(u128::from(number), 9, 5_000)));
+                run_and_compare(&mut twins, Command::ack(all));
+                twins.now += 333;
+            }
+        }
+        twins.now += 200_000;
+        run_and_compare(&mut twins, push([job(1)]));
+        let left: Vec<String> =
+            redis::cmd("KEYS").arg("*window:t*").query(scripts.connection()).unwrap();
+        assert!(left.is_empty(), "{left:?}");
+    }
 }

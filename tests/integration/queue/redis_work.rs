@@ -209,45 +209,6 @@ async fn an_interrupted_push_is_completed_by_its_retry() {
 }
 
 #[tokio::test]
-async fn script_work_is_bounded_with_large_jobs_behind_small_ones() {
-    let mut bench = Bench::start().await;
-    bench.push(&jobs(0..300, 1, 60_000));
-    bench.push(&jobs(0..LARGE, PAYLOAD_MAX, 60_000));
-    bench.push(&[NewJob { delay_ms: 50_000, ..job("later", "x") }]);
-    bench.push(&jobs(300..5_000, 1, 60_000));
-    let again =
-        jobs(0..LARGE, PAYLOAD_MAX, 0).into_iter().map(|job| NewJob { payload: Vec::new(), ..job });
-    let again: Vec<NewJob> = again.collect();
-    bench.push(&again);
-    bench.check_audit_and_work("duplicates");
-    let taken = receipts(&bench.pop_all());
-    bench.check_audit_and_work("pops");
-    for _repetition in 0..2 {
-        bench.settle(&taken[..500], reject);
-    }
-    bench.push(&again);
-    bench.run_query(Query::Peek {
-        queue: bench.queue.clone(),
-        state: State::Dead,
-        skip: 300,
-        limit: 100,
-    });
-    bench.check_audit_and_work("rejects, and dead duplicates");
-    bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
-    bench.check_audit_and_work("a redrive");
-    bench.pop_all();
-    bench.advance(60_000);
-    assert_eq!(bench.counts(), (1, 5_024));
-    bench.check_audit_and_work("leases that end after the life");
-    bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
-    bench.advance(60_000);
-    assert_eq!(bench.counts(), (1, 5_024));
-    bench.check_audit_and_work("lives that end");
-    bench.move_all(&Command::PurgeDead { ids: Vec::new(), max: 1_000 });
-    bench.check_audit_and_work("a purge of dead letters");
-}
-
-#[tokio::test]
 async fn many_pops_of_large_jobs_do_bounded_work_per_script_call() {
     for ack in [false, true] {
         let mut bench = Bench::start().await;
@@ -260,42 +221,6 @@ async fn many_pops_of_large_jobs_do_bounded_work_per_script_call() {
         assert!(bench.run(&pops) == first);
         bench.check_audit_and_work("pops of large jobs, and their repetitions");
     }
-}
-
-#[tokio::test]
-async fn many_jobs_with_long_errors_cause_bounded_work_per_script_call() {
-    let mut bench = Bench::start().await;
-    let all = jobs(0..1_000, 700, 600_000);
-    bench.push(&all);
-    bench.check_audit_and_work("the largest push");
-    let pop = [bench.pop_command(1_000, false)];
-    assert!(bench.run(&pop) == bench.run(&pop));
-    bench.check_audit_and_work("the largest pop, and its repetition");
-    bench.advance(LEASE_MS);
-    bench.check_audit_and_work("leases that end");
-    let pop = bench.pop_command(1_000, false);
-    let Command::Pop { request, .. } = pop else { panic!() };
-    bench.run(&[pop]);
-    bench.move_all(&Command::GiveBack { request });
-    bench.check_audit_and_work("jobs that are given back");
-    let mut taken = bench.pop_all();
-    assert_eq!(ids(&taken), all.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
-    for _ in 0..5 {
-        bench.settle(&receipts(&taken), nack);
-        bench.advance(5);
-        taken = bench.pop_all();
-    }
-    bench.check_audit_and_work("nacks with long errors");
-    bench.advance(LEASE_MS);
-    let taken = receipts(&bench.pop_all());
-    bench.check_audit_and_work("leases that end, with long errors");
-    let ack = [Command::ack(taken)];
-    assert_eq!(bench.run(&ack), bench.run(&ack));
-    bench.check_audit_and_work("the largest ack");
-    bench.push(&jobs(0..1_000, 701, 0));
-    let pop = [bench.pop_command(1_000, true)];
-    assert!(bench.run(&pop) == bench.run(&pop));
-    bench.check_audit_and_work("the largest pop with ack");
 }
 
 #[tokio::test]
@@ -329,4 +254,84 @@ async fn stored_pop_replies_are_freed_when_they_expire() {
     assert_eq!(bench.keys("*:work:a*"), 1);
     bench.advance(8_192);
     assert_eq!(bench.keys("*:work:a*"), 0);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn script_work_is_bounded_with_large_jobs_behind_small_ones() {
+        let mut bench = Bench::start().await;
+        bench.push(&jobs(0..300, 1, 60_000));
+        bench.push(&jobs(0..LARGE, PAYLOAD_MAX, 60_000));
+        bench.push(&[NewJob { delay_ms: 50_000, ..job("later", "x") }]);
+        bench.push(&jobs(300..5_000, 1, 60_000));
+        let again = jobs(0..LARGE, PAYLOAD_MAX, 0)
+            .into_iter()
+            .map(|job| NewJob { payload: Vec::new(), ..job });
+        let again: Vec<NewJob> = again.collect();
+        bench.push(&again);
+        bench.check_audit_and_work("duplicates");
+        let taken = receipts(&bench.pop_all());
+        bench.check_audit_and_work("pops");
+        for _repetition in 0..2 {
+            bench.settle(&taken[..500], reject);
+        }
+        bench.push(&again);
+        bench.run_query(Query::Peek {
+            queue: bench.queue.clone(),
+            state: State::Dead,
+            skip: 300,
+            limit: 100,
+        });
+        bench.check_audit_and_work("rejects, and dead duplicates");
+        bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
+        bench.check_audit_and_work("a redrive");
+        bench.pop_all();
+        bench.advance(60_000);
+        assert_eq!(bench.counts(), (1, 5_024));
+        bench.check_audit_and_work("leases that end after the life");
+        bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
+        bench.advance(60_000);
+        assert_eq!(bench.counts(), (1, 5_024));
+        bench.check_audit_and_work("lives that end");
+        bench.move_all(&Command::PurgeDead { ids: Vec::new(), max: 1_000 });
+        bench.check_audit_and_work("a purge of dead letters");
+    }
+
+    #[tokio::test]
+    async fn many_jobs_with_long_errors_cause_bounded_work_per_script_call() {
+        let mut bench = Bench::start().await;
+        let all = jobs(0..1_000, 700, 600_000);
+        bench.push(&all);
+        bench.check_audit_and_work("the largest push");
+        let pop = [bench.pop_command(1_000, false)];
+        assert!(bench.run(&pop) == bench.run(&pop));
+        bench.check_audit_and_work("the largest pop, and its repetition");
+        bench.advance(LEASE_MS);
+        bench.check_audit_and_work("leases that end");
+        let pop = bench.pop_command(1_000, false);
+        let Command::Pop { request, .. } = pop else { panic!() };
+        bench.run(&[pop]);
+        bench.move_all(&Command::GiveBack { request });
+        bench.check_audit_and_work("jobs that are given back");
+        let mut taken = bench.pop_all();
+        assert_eq!(ids(&taken), all.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
+        for _ in 0..5 {
+            bench.settle(&receipts(&taken), nack);
+            bench.advance(5);
+            taken = bench.pop_all();
+        }
+        bench.check_audit_and_work("nacks with long errors");
+        bench.advance(LEASE_MS);
+        let taken = receipts(&bench.pop_all());
+        bench.check_audit_and_work("leases that end, with long errors");
+        let ack = [Command::ack(taken)];
+        assert_eq!(bench.run(&ack), bench.run(&ack));
+        bench.check_audit_and_work("the largest ack");
+        bench.push(&jobs(0..1_000, 701, 0));
+        let pop = [bench.pop_command(1_000, true)];
+        assert!(bench.run(&pop) == bench.run(&pop));
+        bench.check_audit_and_work("the largest pop with ack");
+    }
 }

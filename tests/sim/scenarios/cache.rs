@@ -122,25 +122,6 @@ fn with_a_store_that_evicts_the_cache_is_linearizable_and_loses_no_lock() {
     check_seeds("evict", 10, is_small);
 }
 
-#[test]
-fn with_planned_stops_the_cache_is_linearizable() {
-    check_seeds("stops", 3, |total| total.faults.contains_key("stop"));
-}
-
-mod membership {
-    use super::*;
-
-    #[test]
-    fn members_change_with_peer_addresses() {
-        assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
-    }
-
-    #[test]
-    fn members_change_with_join() {
-        assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
-    }
-}
-
 mod basic {
     use super::*;
 
@@ -183,5 +164,24 @@ mod long {
     #[test]
     fn with_delayed_writes_the_cache_is_linearizable() {
         check_seeds("late", 10, |_| true);
+    }
+
+    #[test]
+    fn with_planned_stops_the_cache_is_linearizable() {
+        check_seeds("stops", 3, |total| total.faults.contains_key("stop"));
+
+        mod membership {
+            use super::*;
+
+            #[test]
+            fn members_change_with_peer_addresses() {
+                assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
+            }
+
+            #[test]
+            fn members_change_with_join() {
+                assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
+            }
+        }
     }
 }

@@ -29,16 +29,6 @@ fn a_cluster_is_founded_on_slow_disks() {
 }
 
 #[test]
-fn a_slow_follower_does_not_grow_the_log_of_the_leader() {
-    check_scenario(Scenario::SlowFollower, 2);
-}
-
-#[test]
-fn a_slow_leader_keeps_its_backlog_bounded() {
-    check_scenario(Scenario::SlowLeader, 4);
-}
-
-#[test]
 fn a_slow_disk_and_bad_links_stop_no_role() {
     check_scenario(Scenario::BadLinks, 3);
 }
@@ -54,5 +44,19 @@ mod basic {
         init_logging();
         run_deployment(scenario, env_number("DSYNC_SIM_SEED").unwrap_or(1_000));
         report_to_parent(&());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_slow_follower_does_not_grow_the_log_of_the_leader() {
+        check_scenario(Scenario::SlowFollower, 2);
+    }
+
+    #[test]
+    fn a_slow_leader_keeps_its_backlog_bounded() {
+        check_scenario(Scenario::SlowLeader, 4);
     }
 }

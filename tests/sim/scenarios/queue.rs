@@ -46,20 +46,6 @@ fn behind_a_proxy_that_retries_a_frozen_node_repeats_no_request() {
     assert!(check_seeds("frozen", 9).found.acked > 0);
 }
 
-mod membership {
-    use super::*;
-
-    #[test]
-    fn members_change_with_peer_addresses() {
-        assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS).faults);
-    }
-
-    #[test]
-    fn members_change_with_join() {
-        assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS).faults);
-    }
-}
-
 mod basic {
     use super::*;
 
@@ -77,5 +63,23 @@ mod basic {
         };
         println!("seed {seed}: {run:?}");
         report_to_parent(&run);
+    }
+}
+
+mod long {
+    use super::*;
+
+    mod membership {
+        use super::*;
+
+        #[test]
+        fn members_change_with_peer_addresses() {
+            assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS).faults);
+        }
+
+        #[test]
+        fn members_change_with_join() {
+            assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS).faults);
+        }
     }
 }

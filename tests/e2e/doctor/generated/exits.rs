@@ -65,20 +65,6 @@ const STARTS: [(Change, &[&str]); 9] = [
     ),
 ];
 
-#[tokio::test]
-async fn the_reason_why_a_node_cannot_restart_is_diagnosed() {
-    let mut failures = Vec::new();
-    for (change, words) in sample_cases(STARTS, 4) {
-        let mut cluster = prepare_nodes(Role::Lock, None);
-        start_until_healthy(&mut cluster).await;
-        cluster.node(2).kill();
-        change(&mut cluster);
-        cluster.node(2).spawn();
-        failures.extend(check_root_cause(&cluster, words[1], words).await);
-    }
-    assert_no_failures(&failures);
-}
-
 /// All nodes exit, so no running node can report the reason.
 #[tokio::test]
 async fn an_unsafe_redis_is_diagnosed_after_all_nodes_have_exited() {
@@ -154,4 +140,22 @@ async fn one_port_exported_for_all_nodes_is_diagnosed() {
     }
     let words = ["node-lock-2 has the port of node-lock-1", "node-lock-3 has the port of"];
     assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "exported", &words).await));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_reason_why_a_node_cannot_restart_is_diagnosed() {
+        let mut failures = Vec::new();
+        for (change, words) in sample_cases(STARTS, 4) {
+            let mut cluster = prepare_nodes(Role::Lock, None);
+            start_until_healthy(&mut cluster).await;
+            cluster.node(2).kill();
+            change(&mut cluster);
+            cluster.node(2).spawn();
+            failures.extend(check_root_cause(&cluster, words[1], words).await);
+        }
+        assert_no_failures(&failures);
+    }
 }

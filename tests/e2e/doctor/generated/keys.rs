@@ -80,29 +80,34 @@ async fn wrong_settings_of_cache_nodes_are_diagnosed() {
     check_wrong_settings(Role::Cache, 9).await;
 }
 
-#[tokio::test]
-async fn a_wrong_role_a_misspelled_key_and_a_low_file_limit_are_diagnosed() {
-    let mut cluster = prepare_nodes(Role::Lock, None);
-    cluster.node(2).role = Role::Queue;
-    cluster.spawn_all().await;
-    let mut failures = Vec::from_iter(
-        check_root_cause(&cluster, "role", &["node-lock-3", "NODE_TYPE=lock"]).await,
-    );
-    cluster.node(2).kill();
-    cluster.node(2).wipe();
-    cluster.node(2).role = Role::Lock;
-    cluster.node(2).edit_env_file("STORE=raft", "LOCK_DELAY=0");
-    start_until_healthy(&mut cluster).await;
-    failures.extend(
-        check_root_cause(&cluster, "typo", &["node-lock-3", "did you mean LOCK_DELAY_MS"]).await,
-    );
-    cluster.node(2).kill();
-    cluster.node(2).edit_env_file("LOCK_DELAY=0", "");
-    cluster.node(1).kill();
-    cluster.node(1).ulimit = Some("-n 64".to_owned());
-    start_until_healthy(&mut cluster).await;
-    failures.extend(
-        check_root_cause(&cluster, "files", &["node-lock-2", "only 64 files", "ulimit"]).await,
-    );
-    assert_no_failures(&failures);
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wrong_role_a_misspelled_key_and_a_low_file_limit_are_diagnosed() {
+        let mut cluster = prepare_nodes(Role::Lock, None);
+        cluster.node(2).role = Role::Queue;
+        cluster.spawn_all().await;
+        let mut failures = Vec::from_iter(
+            check_root_cause(&cluster, "role", &["node-lock-3", "NODE_TYPE=lock"]).await,
+        );
+        cluster.node(2).kill();
+        cluster.node(2).wipe();
+        cluster.node(2).role = Role::Lock;
+        cluster.node(2).edit_env_file("STORE=raft", "LOCK_DELAY=0");
+        start_until_healthy(&mut cluster).await;
+        failures.extend(
+            check_root_cause(&cluster, "typo", &["node-lock-3", "did you mean LOCK_DELAY_MS"])
+                .await,
+        );
+        cluster.node(2).kill();
+        cluster.node(2).edit_env_file("LOCK_DELAY=0", "");
+        cluster.node(1).kill();
+        cluster.node(1).ulimit = Some("-n 64".to_owned());
+        start_until_healthy(&mut cluster).await;
+        failures.extend(
+            check_root_cause(&cluster, "files", &["node-lock-2", "only 64 files", "ulimit"]).await,
+        );
+        assert_no_failures(&failures);
+    }
 }

@@ -1,10 +1,12 @@
 //! Reserves ports that no other test or outgoing connection can take while a test holds them.
 
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 
 /// The first port. All blocks lie below Linux's ephemeral port range (32768 and up).
 const FIRST: u16 = 20_000;
@@ -81,9 +83,15 @@ pub struct Listener {
 pub fn listeners(pid: u32) -> Vec<Listener> {
     const LISTEN: &str = "0A";
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let open: Vec<_> = descriptors.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    let descriptors: Vec<_> = descriptors.map(|it| it.path()).collect();
     let mut found = Vec::new();
-    for table in ["tcp", "tcp6"] {
+    for (protocol, table) in [("TCP", "tcp"), ("TCPv6", "tcp6")] {
+        let sockets = descriptors.iter().filter(|it| is_socket_of(protocol, it));
+        let open: Vec<_> = sockets.filter_map(|it| fs::read_link(it).ok()).collect();
+        // Reading a table costs milliseconds, and callers poll.
+        if open.is_empty() {
+            continue;
+        }
         let Ok(table) = File::open(format!("/proc/{pid}/net/{table}")) else { continue };
         for row in BufReader::new(table).lines().map_while(Result::ok).skip(1) {
             let fields: Vec<&str> = row.split_whitespace().flat_map(|it| it.split(':')).collect();
@@ -101,6 +109,12 @@ pub fn listeners(pid: u32) -> Vec<Listener> {
         }
     }
     found
+}
+
+fn is_socket_of(protocol: &str, descriptor: &Path) -> bool {
+    let mut name = [0_u8; 32];
+    rustix::fs::getxattr(descriptor, "system.sockprotoname", &mut name[..]).is_ok()
+        && CStr::from_bytes_until_nul(&name).is_ok_and(|it| it.to_bytes() == protocol.as_bytes())
 }
 
 #[cfg(test)]
