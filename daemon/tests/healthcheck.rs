@@ -2,6 +2,7 @@
 //! real node.
 //!
 //! Because this package has an integration test, `cargo nextest run` builds `dsd` for all tests.
+#![expect(clippy::unwrap_used, reason = "the helpers of these tests fail as the tests do")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};

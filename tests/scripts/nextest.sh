@@ -40,6 +40,7 @@ install_for() (
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
   # The run itself reports the tests that it skips.
+  # shellcheck disable=SC2329 # meet_requirement calls it
   skip() { :; }
   selected_tests --ignore-default-filter "$@" >"$work/runnable"
   each_requirement meet_requirement
@@ -47,12 +48,16 @@ install_for() (
 
 # Reads lines of "BINARY-ID TEST", and prints the command that runs those tests.
 command_for_tests() {
-  local binary test programs=() names=()
+  local binary test targets=() names=()
   while read -r binary test; do
-    if [[ $binary == */* ]]; then programs+=("--bin=${binary##*/}"); elif [[ $binary == *::* ]]; then programs+=("--test=${binary#*::}"); else programs+=(--lib); fi
+    case $binary in
+      */*) targets+=("--bin=${binary##*/}") ;;
+      *::*) targets+=("--test=${binary#*::}") ;;
+      *) targets+=(--lib) ;;
+    esac
     names+=("$test")
   done
-  echo "tests/run -- $(printf '%s\n' "${programs[@]}" | sort -u | xargs) -- --exact ${names[*]}"
+  echo "tests/run -- $(printf '%s\n' "${targets[@]}" | sort -u | xargs) -- --exact ${names[*]}"
 }
 
 # Usage: nextest ARG…      Like `cargo nextest run`, but among the tests of all tiers. Exits with 77 if all selected

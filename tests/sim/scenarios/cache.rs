@@ -169,19 +169,19 @@ mod long {
     #[test]
     fn with_planned_stops_the_cache_is_linearizable() {
         check_seeds("stops", 3, |total| total.faults.contains_key("stop"));
+    }
 
-        mod membership {
-            use super::*;
+    mod membership {
+        use super::*;
 
-            #[test]
-            fn members_change_with_peer_addresses() {
-                assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
-            }
+        #[test]
+        fn members_change_with_peer_addresses() {
+            assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
+        }
 
-            #[test]
-            fn members_change_with_join() {
-                assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
-            }
+        #[test]
+        fn members_change_with_join() {
+            assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
         }
     }
 }

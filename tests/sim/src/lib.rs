@@ -3,6 +3,7 @@
 //! The product's code runs unchanged: it dials, listens and reads the boot clock through
 //! [`dsync::net::Network`], and keeps its files in a file system that forgets what was not synced.
 //! The same seed gives the same run, step by step; [`Run::trace`] is what two runs are compared by.
+#![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for one variant")]
 
 mod backups;
 mod cache;
