@@ -67,6 +67,12 @@ class Redis:
         self._server.terminate()
         self._server.wait()
 
+    def lose_files(self) -> None:
+        self.stop()
+        shutil.rmtree(self._folder)
+        self._folder.mkdir()
+        self._start()
+
     def save(self, file: Path) -> None:
         redis_data("save", file, "-p", self.port)
 

@@ -92,3 +92,17 @@ class OnRaft(UpgradeCase):
 
 class OnRedis(OnRaft):
     on_redis = True
+
+    def test_a_redis_that_loses_its_files_does_not_finish_the_upgrade(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.replace(NEW, 1)
+            cluster.stop()
+            assert cluster.redis
+            cluster.redis.lose_files()
+            cluster.start(NEW, 1)
+            until("the new node has used Redis", lambda: "listening" in cluster.log(1))
+            cluster.start(OLD, 2, 3)
+            cluster.wait_for_all(OLD)
+            self.write(cluster, OLD, "afterwards")
+            self.assertEqual(self.unfinished_roles(cluster, at=[1]), set(ROLES))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::Effect;
+use dsync_core::compat::format::Format;
 use dsync_core::config::Redis;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
@@ -131,10 +132,10 @@ impl RedisLink {
         stop: CancellationToken,
     ) -> Result<Self, CannotConnect> {
         let place = redis.describe_location();
-        let known = LastKnownStore {
-            number: last_used.as_ref().and_then(|last| last.last_store_id(&place)),
-            format: None,
-        };
+        let number = last_used.as_ref().and_then(|last| last.last_store_id(&place));
+        // A store that this node has used is not new, even if it is empty: nodes of the previous
+        // release may still need it.
+        let known = LastKnownStore { number, format: number.map(|_| Format::OLDEST_SERVED) };
         let servers = last_used.as_ref().map_or_default(|last| last.servers(&place));
         let mut wait = Wait::default();
         let first = connect::connect(&redis, seed, known, &servers, &mut wait).await;
