@@ -10,9 +10,7 @@ use crate::verbs::Execute;
 
 /// Show the progress of an upgrade; --finish activates its new format
 ///
-/// Data of version 0.1 is upgraded when the nodes start, and needs no command.
-///
-/// Until a rolling upgrade is finished, the nodes write only what the earlier version can
+/// Until an upgrade is finished, the nodes write only what the earlier version can
 /// read, so that you can go back to it. --finish ends that. It fails with exit code 73 while
 /// some node has not announced the new format; nodes that have announced it may be down.
 #[derive(Debug, Args)]

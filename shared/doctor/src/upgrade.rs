@@ -17,7 +17,7 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
             "format {in_force} is active, and a running node does not support it"
         ))
         .with_evidence_lines(behind)
-        .with_fix("start this version on that node, or stop it");
+        .with_fix("start the new version on that node, or stop it");
         Some(check)
     });
     let open = observed.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
@@ -26,14 +26,16 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
         let latest = one.latest;
         let missing = one.missing();
         let first =
-            if missing.is_empty() { "" } else { "start this version on every node, then: " };
+            if missing.is_empty() { "" } else { "start the new version on every node; then, " };
         Check::warn(
             CheckId::UpgradeFinished,
             format!("the upgrade of the {role} nodes is not finished"),
         )
         .with_evidence(format!("format {in_force} is active, and {latest} is available"))
         .with_evidence_lines(missing)
-        .with_fix(format!("{first}dsctl cluster upgrade --finish"))
+        .with_fix(format!(
+            "{first}when you are sure that you will not go back: dsctl cluster upgrade --finish"
+        ))
     });
     missed.chain(open)
 }

@@ -68,10 +68,11 @@ class OnRaft(UpgradeCase):
                         cluster.replace(programs, number)
                         client.wait_for_a_whole_round()
 
-                replace(NEW, 1, 2)
-                refused = cluster.run(NEW, "cluster", "upgrade", "--finish")
-                self.assertEqual(refused.returncode, EXIT_CONFLICT, refused.stderr)
-                self.assertIn("node-3 runs an earlier version", refused.stderr)
+                for upgraded in (), (1, 2):
+                    replace(NEW, *upgraded)
+                    refused = cluster.run(NEW, "cluster", "upgrade", "--finish")
+                    self.assertEqual(refused.returncode, EXIT_CONFLICT, refused.stderr)
+                    self.assertIn("node-3 runs an earlier version", refused.stderr)
                 replace(NEW, 3)
                 self.assertEqual(self.unfinished_roles(cluster), set(ROLES))
                 self.write(cluster, NEW, "unfinished")

@@ -60,7 +60,8 @@ fn unfinished_upgrade_warns_and_missed_upgrade_fails() {
     };
     let observed = Observations { upgrades: vec![open.clone()], ..healthy_cluster() };
     let report = assert_root_cause_is(&observed, Verdict::Degraded, CheckId::UpgradeFinished, None);
-    let fix = "start this version on every node, then: dsctl cluster upgrade --finish";
+    let fix = "start the new version on every node; then, when you are sure that you will not go \
+               back: dsctl cluster upgrade --finish";
     assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");

@@ -91,18 +91,19 @@ impl Upgrade {
         let text =
             format!("format {latest} of the {role} nodes cannot be activated yet: {missing}");
         Err(Fault::new(Code::Conflict, text)
-            .hint("start this version on each of them, or remove those that are lost, then finish the upgrade"))
+            .hint("start the new version on each of them, or remove those that are lost, then finish the upgrade"))
     }
 
     /// Checks that all roles can finish together. A role whose nodes are all old considers itself
-    /// finished, so each is checked against the format that the others are about to activate.
+    /// finished, so each is checked against the format that the others are about to activate, or
+    /// else against that of this program.
     ///
     /// # Errors
     /// As for [`Self::check`].
     #[doc(hidden)]
     pub fn check_roles(roles: &[Self]) -> Result<(), Fault> {
         let unfinished = roles.iter().filter(|role| !role.is_finished());
-        let Some(latest) = unfinished.map(|role| role.latest).max() else { return Ok(()) };
+        let latest = unfinished.map(|role| role.latest).max().unwrap_or(Format::LATEST);
         roles.iter().try_for_each(|role| Self { latest, ..role.clone() }.check())
     }
 
@@ -176,7 +177,10 @@ mod tests {
         let refusal = Upgrade::check_roles(&[new(Format(1)), old.clone()]).unwrap_err();
         assert!(refusal.message.contains("q runs an earlier version"), "{refusal}");
         assert_eq!(Upgrade::check_roles(&[new(Format(1)), new(Format(2))]), Ok(()));
-        assert_eq!(Upgrade::check_roles(&[new(Format(2)), old]), Ok(()));
+        let refusal = Upgrade::check_roles(&[old]).unwrap_err();
+        assert!(refusal.message.contains("q runs an earlier version"), "{refusal}");
+        let done = Upgrade { latest: Format::LATEST, ..new(Format::LATEST) };
+        assert_eq!(Upgrade::check_roles(&[done]), Ok(()));
     }
 
     #[test]
