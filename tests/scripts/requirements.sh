@@ -9,7 +9,7 @@ each_requirement() {
   local visit=$1
   local manual='e2e (docs::(documents|guides|manual|manual_start|shell_recipes)|security::secrets|queue::redis_backups)::'
   local scenarios='contract rule_'
-  local networks="$scenarios|e2e (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
+  local networks="$scenarios|e2e (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member)|node::operators::(doctor_checks_the_env|a_read_only_disk)|doctor::(slowness::a_lossy_link|restoring::one_command_starts)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
   local libraries='e2e resp::libraries::the_libraries_of_python' tls_clients='e2e http::closed::usual_clients'
   local copied_clients='e2e http::(quick|closed)::go_and_node'
   local rails='e2e resp::libraries::(rails|redis_rb)_'

@@ -225,6 +225,44 @@ async fn fetch_pages(limited: &Caller, route: &str, field: &str) -> Value {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
+    let folder = TempDir::new().unwrap();
+    let (clusters, token) = start_nodes(&folder).await;
+    let limited = Caller { node: clusters[2].endpoints(), token };
+    let admin =
+        Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
+    let mut events = limited.send("GET /v1/lock/events").await;
+    events.read_until("events of locks").await;
+    let values = create_neighbor_data(&admin).await;
+    let _waiter = cause_deadlock(&admin).await;
+    for route in ["lock/show/web/a", "node/info", "node/config?node=node-cache-1"] {
+        let shown = admin.ok(&format!("GET /v1/{route}")).await;
+        assert!(shown.to_string().contains(MARK), "{route} has nothing to hide: {shown}");
+    }
+    wait_until("the lock delay to end", async || {
+        (admin.ask("GET /v1/lock/show/PAYROLL/taken").await.status == 404).then_some(())
+    })
+    .await;
+
+    let (before, leases) = read_outside_state(&admin).await;
+    let wrong = call_every_route(&limited, values).await;
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let (after, leases_after) = read_outside_state(&admin).await;
+    assert_eq!(before, after);
+    assert_eq!(leases.len(), 3);
+    for (before, after) in leases.into_iter().zip(leases_after) {
+        assert!((before / 2..=before).contains(&after), "a lease of {before} ms is {after} ms now");
+    }
+
+    admin.ok("POST /v1/lock/acquire/www/last").await;
+    let heard = events.read_until("www/last").await;
+    assert!(heard.contains("event: deadlock") && !heard.contains(MARK), "{heard}");
+    let keys = fetch_pages(&limited, "cache/keys", "key").await;
+    assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));
+    assert_eq!(fetch_pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
+}
+
 mod long {
     use super::*;
 
@@ -263,46 +301,5 @@ mod long {
             .await;
         };
         futures::future::join_all(requests.iter().map(hides)).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
-        let folder = TempDir::new().unwrap();
-        let (clusters, token) = start_nodes(&folder).await;
-        let limited = Caller { node: clusters[2].endpoints(), token };
-        let admin =
-            Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
-        let mut events = limited.send("GET /v1/lock/events").await;
-        events.read_until("events of locks").await;
-        let values = create_neighbor_data(&admin).await;
-        let _waiter = cause_deadlock(&admin).await;
-        for route in ["lock/show/web/a", "node/info", "node/config?node=node-cache-1"] {
-            let shown = admin.ok(&format!("GET /v1/{route}")).await;
-            assert!(shown.to_string().contains(MARK), "{route} has nothing to hide: {shown}");
-        }
-        wait_until("the lock delay to end", async || {
-            (admin.ask("GET /v1/lock/show/PAYROLL/taken").await.status == 404).then_some(())
-        })
-        .await;
-
-        let (before, leases) = read_outside_state(&admin).await;
-        let wrong = call_every_route(&limited, values).await;
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-        let (after, leases_after) = read_outside_state(&admin).await;
-        assert_eq!(before, after);
-        assert_eq!(leases.len(), 3);
-        for (before, after) in leases.into_iter().zip(leases_after) {
-            assert!(
-                (before / 2..=before).contains(&after),
-                "a lease of {before} ms is {after} ms now"
-            );
-        }
-
-        admin.ok("POST /v1/lock/acquire/www/last").await;
-        let heard = events.read_until("www/last").await;
-        assert!(heard.contains("event: deadlock") && !heard.contains(MARK), "{heard}");
-        let keys = fetch_pages(&limited, "cache/keys", "key").await;
-        assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));
-        assert_eq!(fetch_pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
     }
 }

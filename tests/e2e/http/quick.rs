@@ -117,6 +117,12 @@ fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     (address, recording)
 }
 
+#[test]
+fn java_quick_start_works() {
+    let said = run_quick_start("Java", "java", "Quick.java", "java", &[]);
+    assert!(said.contains("token"), "{said}");
+}
+
 mod long {
     use super::*;
 
@@ -130,12 +136,6 @@ mod long {
     fn python_quick_start_works() {
         let said = run_quick_start("Python", "python", "quick.py", "python3", &[]);
         assert!(said.contains("hello ann"), "{said}");
-    }
-
-    #[test]
-    fn java_quick_start_works() {
-        let said = run_quick_start("Java", "java", "Quick.java", "java", &[]);
-        assert!(said.contains("token"), "{said}");
     }
 
     #[test]

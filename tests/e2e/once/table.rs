@@ -470,20 +470,16 @@ async fn check_cache_requests(client: &Client) {
     }
 }
 
-mod long {
-    use super::*;
-
-    #[tokio::test]
-    async fn every_request_takes_effect_once_when_sent_twice() {
-        let redis = start_redis().await;
-        for store in [None, Some(redis.port())] {
-            let cluster = start_node(Role::Queue, store).await;
-            check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
-        }
-        check_cache_requests(&start_node(Role::Cache, None).await.client("once")).await;
-        check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
-        let mut machine = Box::<QueueMachine>::default();
-        machine.set_format(Format::LATEST);
-        check_queue_commands(QueueTarget::Machine(machine, 0)).await;
+#[tokio::test]
+async fn every_request_takes_effect_once_when_sent_twice() {
+    let redis = start_redis().await;
+    for store in [None, Some(redis.port())] {
+        let cluster = start_node(Role::Queue, store).await;
+        check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
     }
+    check_cache_requests(&start_node(Role::Cache, None).await.client("once")).await;
+    check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
+    let mut machine = Box::<QueueMachine>::default();
+    machine.set_format(Format::LATEST);
+    check_queue_commands(QueueTarget::Machine(machine, 0)).await;
 }

@@ -100,105 +100,103 @@ async fn info(client: &dsync::Client, node: &str) -> Option<dsync::api::NodeInfo
     Some(*info)
 }
 
-mod long {
-    use super::*;
-
-    /// Runs two failovers under load. No job that was confirmed as replicated may be lost.
-    #[tokio::test]
-    async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
-        let mut watched = Watched::start().await;
-        let cluster = start(3, watched.env_lines()).await;
-        let told = Arc::<Confirmations>::default();
-        let producers: Vec<_> = (0..4)
-            .map(|number| {
-                tokio::spawn(produce(queue_client(&cluster, "safe"), number, Arc::clone(&told)))
+/// Runs two failovers under load. No job that was confirmed as replicated may be lost.
+#[tokio::test]
+async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
+    let mut watched = Watched::start().await;
+    let cluster = start(3, watched.env_lines()).await;
+    let told = Arc::<Confirmations>::default();
+    let producers: Vec<_> = (0..4)
+        .map(|number| {
+            tokio::spawn(produce(queue_client(&cluster, "safe"), number, Arc::clone(&told)))
+        })
+        .collect();
+    for _ in 0..2 {
+        sleep(Duration::from_secs(2)).await;
+        let old = watched.master().unwrap();
+        let before = told.safe.lock().len();
+        watched.kill9(old);
+        cluster
+            .wait_until("writes to go on by themselves", async || {
+                (told.safe.lock().len() > before + 50).then_some(())
             })
-            .collect();
-        for _ in 0..2 {
-            sleep(Duration::from_secs(2)).await;
-            let old = watched.master().unwrap();
-            let before = told.safe.lock().len();
-            watched.kill9(old);
-            cluster
-                .wait_until("writes to go on by themselves", async || {
-                    (told.safe.lock().len() > before + 50).then_some(())
-                })
-                .await;
-            assert_ne!(watched.master(), Some(old));
-            watched.restart(old).await;
-            cluster
-                .wait_until("the old master to follow", async || {
-                    let master = watched.servers.get(watched.master()?)?;
-                    (connected_replica_count(master.port()) == 2).then_some(())
-                })
-                .await;
+            .await;
+        assert_ne!(watched.master(), Some(old));
+        watched.restart(old).await;
+        cluster
+            .wait_until("the old master to follow", async || {
+                let master = watched.servers.get(watched.master()?)?;
+                (connected_replica_count(master.port()) == 2).then_some(())
+            })
+            .await;
+    }
+    told.stop.store(true, Ordering::Relaxed);
+    for producer in producers {
+        producer.await.unwrap();
+    }
+    let safe = told.safe.lock().clone();
+    let gap = *told.gap.lock();
+    println!("{} jobs on a replica, {gap:?} without a word at most", safe.len());
+    let hand = queue_client(&cluster, "safe");
+    let mut found = BTreeSet::new();
+    loop {
+        let taken = hand.pop(1_000, LONG, NONE).await;
+        if taken.is_empty() {
+            break;
         }
-        told.stop.store(true, Ordering::Relaxed);
-        for producer in producers {
-            producer.await.unwrap();
-        }
-        let safe = told.safe.lock().clone();
-        let gap = *told.gap.lock();
-        println!("{} jobs on a replica, {gap:?} without a word at most", safe.len());
-        let hand = queue_client(&cluster, "safe");
-        let mut found = BTreeSet::new();
-        loop {
-            let taken = hand.pop(1_000, LONG, NONE).await;
-            if taken.is_empty() {
-                break;
-            }
-            found.extend(taken.iter().map(|job| job.receipt.id.to_string()));
-        }
-        let lost: Vec<&String> = safe.difference(&found).collect();
-        assert!(safe.len() > 100 && lost.is_empty(), "lost of {}: {lost:?}", safe.len());
+        found.extend(taken.iter().map(|job| job.receipt.id.to_string()));
+    }
+    let lost: Vec<&String> = safe.difference(&found).collect();
+    assert!(safe.len() > 100 && lost.is_empty(), "lost of {}: {lost:?}", safe.len());
+    hand.assert_audit_passes().await;
+}
+
+/// Spreads queues over many slots, and then kills and restarts one of the three masters.
+#[tokio::test]
+async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
+    let mut shards = Shards::start().await;
+    let cluster = start(3, shards.env_lines()).await;
+    let names: Vec<String> = (0..12).map(|number| format!("q-{number}")).collect();
+    let mut slots = BTreeSet::new();
+    for name in &names {
+        let partition = dsync_core::queue::partition_of(queue_client(&cluster, name).queue());
+        slots.insert(partition);
+        queue_client_at(&cluster, 0, name).create([job("a", name.as_str()), job("b", "")]).await;
+    }
+    assert!(slots.len() > 6, "{slots:?}");
+    let held = join_all(names.iter().map(|name| {
+        let hand = queue_client_at(&cluster, 1, name);
+        async move { hand.pop_one(LONG, NONE).await }
+    }))
+    .await;
+    shards.servers[1].kill9();
+    sleep(Duration::from_secs(4)).await;
+    shards.servers[1].restart().await;
+    shards.wait().await;
+    let begun = Instant::now();
+    for (name, held) in names.iter().zip(held) {
+        assert_eq!(held.payload, name.as_bytes());
+        let hand = queue_client_at(&cluster, 2, name);
+        assert_eq!(hand.ack(vec![held.receipt]).await, [Settled::Done], "{name}");
+        let taken = hand.pop(9, LONG, NONE).await;
+        assert_eq!(ids(&taken), ["b"], "{name}");
         hand.assert_audit_passes().await;
     }
+    assert_within(begun.elapsed(), Duration::from_secs(15));
+    // A push at one node wakes a consumer that waits at another, whichever shard has the queue.
+    let waiter = queue_client_at(&cluster, 0, "q-0");
+    let waiting = tokio::spawn(async move { waiter.pop_one(LONG, SOON).await });
+    sleep(Duration::from_millis(500)).await;
+    queue_client_at(&cluster, 2, "q-0").create([job("c", "")]).await;
+    assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
+    let fault = push_with_durability(&queue_client(&cluster, "q-1"), "x", Durability::Replica)
+        .await
+        .unwrap_err();
+    assert!(fault.message.contains("Redis Cluster"), "{fault:?}");
+}
 
-    /// Spreads queues over many slots, and then kills and restarts one of the three masters.
-    #[tokio::test]
-    async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
-        let mut shards = Shards::start().await;
-        let cluster = start(3, shards.env_lines()).await;
-        let names: Vec<String> = (0..12).map(|number| format!("q-{number}")).collect();
-        let mut slots = BTreeSet::new();
-        for name in &names {
-            let partition = dsync_core::queue::partition_of(queue_client(&cluster, name).queue());
-            slots.insert(partition);
-            queue_client_at(&cluster, 0, name)
-                .create([job("a", name.as_str()), job("b", "")])
-                .await;
-        }
-        assert!(slots.len() > 6, "{slots:?}");
-        let held = join_all(names.iter().map(|name| {
-            let hand = queue_client_at(&cluster, 1, name);
-            async move { hand.pop_one(LONG, NONE).await }
-        }))
-        .await;
-        shards.servers[1].kill9();
-        sleep(Duration::from_secs(4)).await;
-        shards.servers[1].restart().await;
-        shards.wait().await;
-        let begun = Instant::now();
-        for (name, held) in names.iter().zip(held) {
-            assert_eq!(held.payload, name.as_bytes());
-            let hand = queue_client_at(&cluster, 2, name);
-            assert_eq!(hand.ack(vec![held.receipt]).await, [Settled::Done], "{name}");
-            let taken = hand.pop(9, LONG, NONE).await;
-            assert_eq!(ids(&taken), ["b"], "{name}");
-            hand.assert_audit_passes().await;
-        }
-        assert_within(begun.elapsed(), Duration::from_secs(15));
-        // A push at one node wakes a consumer that waits at another, whichever shard has the queue.
-        let waiter = queue_client_at(&cluster, 0, "q-0");
-        let waiting = tokio::spawn(async move { waiter.pop_one(LONG, SOON).await });
-        sleep(Duration::from_millis(500)).await;
-        queue_client_at(&cluster, 2, "q-0").create([job("c", "")]).await;
-        assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
-        let fault = push_with_durability(&queue_client(&cluster, "q-1"), "x", Durability::Replica)
-            .await
-            .unwrap_err();
-        assert!(fault.message.contains("Redis Cluster"), "{fault:?}");
-    }
+mod long {
+    use super::*;
 
     /// While a slot migrates, its keys are split between two servers. The queue pauses, but loses
     /// nothing.

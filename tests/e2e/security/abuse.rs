@@ -394,6 +394,11 @@ async fn assert_node_survives_abuse(role: Role, closed: bool) {
     assert!(!node.logged().contains(odd), "a caller writes on the terminal of who reads the log");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_cache_node_survives_invalid_input_and_floods() {
+    assert_node_survives_abuse(Role::Cache, true).await;
+}
+
 mod long {
     use super::*;
 
@@ -405,11 +410,6 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_closed_queue_node_survives_invalid_input_and_floods() {
         assert_node_survives_abuse(Role::Queue, true).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_closed_cache_node_survives_invalid_input_and_floods() {
-        assert_node_survives_abuse(Role::Cache, true).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -114,16 +114,16 @@ impl StoreBuilder<TypeConfig, LogStore, PositionOnly, ()> for Simulated {
     }
 }
 
+#[tokio::test]
+async fn openrafts_suite_passes_on_simulated_files() {
+    Suite::test_all(Simulated).await.unwrap();
+}
+
 mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn openrafts_suite_passes_on_real_files() {
         Suite::test_all(OnDisk).await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn openrafts_suite_passes_on_simulated_files() {
-        Suite::test_all(Simulated).await.unwrap();
     }
 }
