@@ -57,7 +57,7 @@ command_for_tests() {
     esac
     names+=("$test")
   done
-  echo "tests/run -- $(printf '%s\n' "${targets[@]}" | sort -u | xargs) -- --exact ${names[*]}"
+  echo "$(test_settings)tests/run -- $(printf '%s\n' "${targets[@]}" | sort -u | xargs) -- --exact ${names[*]}"
 }
 
 # Usage: nextest ARG…      Like `cargo nextest run`, but among the tests of all tiers. Exits with 77 if all selected

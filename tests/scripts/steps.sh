@@ -51,6 +51,17 @@ suggest_repeat() {
   if [[ ${DSYNC_REPEAT-} ]]; then echo "$1" >>"$DSYNC_REPEAT"; else printf 'To repeat what failed:\n%s\n' "$1" >&2; fi
 }
 
+# Prints the settings that select or change tests, as assignments for the start of a command.
+test_settings() {
+  local name
+  for name in DSYNC_{CONTRACT,CONTRACT_CLIENTS,DOCTOR,FAILOVERS,QUEUE_SEEDS} "${!DSYNC_SIM_@}" NODE_MIB BUSY_JOBS RELEASED_DSD; do
+    if [[ ${!name-} ]]; then printf '%s=%q ' "$name" "${!name}"; fi
+  done
+  if [[ ${PROPTEST_RNG_SEED:-1} != 1 ]]; then printf 'PROPTEST_RNG_SEED=%q ' "$PROPTEST_RNG_SEED"; fi
+  # shellcheck disable=SC2016 # for the user's shell
+  if [[ ${server_folder-} ]]; then printf 'PATH=%q:$PATH ' "$server_folder"; fi
+}
+
 # Prints the results. Returns 1 if a step failed, and 77 if all were skipped.
 report_steps() {
   say results
@@ -65,6 +76,7 @@ report_steps() {
 background_result() {
   while [[ -f $1/pid ]] && kill -0 "$(<"$1/pid")" 2>/dev/null; do sleep 1; done
   cat "$1/log"
+  if [[ -s $1/repeat ]]; then suggest_repeat "$(<"$1/repeat")"; fi
   say "it ran in the background for $(<"$1/seconds") s"
   return "$(<"$1/status")"
 }
