@@ -118,7 +118,10 @@ async fn nodes_started_with_a_new_data_dir_report_the_previous_one() {
 async fn a_data_dir_deleted_under_a_running_node_is_diagnosed() {
     let mut cluster = prepare_nodes(Role::Lock, None);
     start_until_healthy(&mut cluster).await;
+    // A file that the node creates meanwhile would keep the directory from being removed.
+    cluster.node(0).signal(Signal::STOP);
     fs::remove_dir_all(data_dir_of(&cluster, 0)).expect("it is there");
+    cluster.node(0).signal(Signal::CONT);
     assert_no_failures(&Vec::from_iter(
         check_root_cause(&cluster, "deleted", &["node-lock-1", "was deleted"]).await,
     ));
