@@ -19,7 +19,7 @@ const NEED_OTHER_NODES: [&str; 3] = ["raft_replace", "cluster_init", "cluster_re
 /// Fields that differ between clusters or over time, so only their types are compared. The same
 /// applies to times, whose names end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \
-                       cluster index last_log_index flushed committed applied summary";
+                       cluster index last_log_index flushed committed applied summary total_bytes";
 
 /// One line of `verbs.txt`.
 struct Step {
