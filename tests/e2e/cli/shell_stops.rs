@@ -24,7 +24,7 @@ fn shell_with_worker() -> Shell {
 
 #[tokio::test]
 async fn an_earlier_sighup_does_not_delay_stopping_leftover_processes() {
-    let job = "(trap : HUP; . ./worker) & trap \"touch reloaded\" HUP
+    let job = "trap \"touch reloaded\" HUP; (trap : HUP; . ./worker) &
         until [ -e reloaded ]; do sleep 0.05; done; exit 1";
     let script = format!(
         "dsctl lock run l --grace 1h --stop-leftovers -- sh -c '{job}' sh 0 & {UNTIL_BEGUN}
