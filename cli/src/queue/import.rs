@@ -168,6 +168,8 @@ struct MetadataImporter<'a> {
 }
 
 impl OtherLines for MetadataImporter<'_> {
+    const NEEDS_A_LINE: bool = true;
+
     fn claims(&self, line: &str) -> bool {
         Line::is_metadata_line(line)
     }

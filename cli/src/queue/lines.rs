@@ -29,6 +29,9 @@ const LINGER: Duration = Duration::from_millis(20);
 
 /// Handles the input lines that are not jobs.
 pub(super) trait OtherLines {
+    /// Whether the input must have a line, as every export has.
+    const NEEDS_A_LINE: bool = false;
+
     /// Returns whether `line` should be passed to `take` instead of being parsed as a job.
     fn claims(&self, line: &str) -> bool;
 
@@ -39,12 +42,12 @@ pub(super) trait OtherLines {
 
 /// Pushes the jobs of all lines in order, and prints their number. A line that cannot be read ends
 /// the command, after all lines before it were pushed.
-pub(super) async fn push_lines(
+pub(super) async fn push_lines<O: OtherLines>(
     ctx: &Ctx,
     queue: &Name,
     fields: &JobFields,
     from: Box<dyn Read + Send>,
-    others: &mut impl OtherLines,
+    others: &mut O,
 ) -> Result<Exit> {
     let template = fields.template(ctx)?;
     let mut lines = BackgroundLines::start(from);
@@ -62,6 +65,10 @@ pub(super) async fn push_lines(
             failure = stream.with_progress_at_interrupt(failure);
         }
         return Err(failure.with_pushed_jobs(count.all(), ctx.request_id));
+    }
+    if stream.is_empty && O::NEEDS_A_LINE {
+        return Err(bad_data_error("the input is empty, so nothing was imported".to_owned())
+            .hint("even the export of an empty queue has lines: check whether the export failed"));
     }
     if stream.is_empty {
         ctx.out.note(

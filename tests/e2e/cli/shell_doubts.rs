@@ -67,7 +67,7 @@ async fn suspicious_input_is_reported_on_stderr_and_ordinary_input_is_not() {
         ("dsctl queue push mails x --at $(($(date +%s) + 7230)) | grep -q ', in 2h'", 0, ""),
         ("dsctl queue push mails x --at 2026-01-01T00:00:00+0000 | grep -q passed", 0, ""),
         ("seq 3 > list; dsctl queue push mails --lines list -o plain | grep -qw 3", 0, ""),
-        ("dsctl queue import mails </dev/null", 0, "the input is empty"),
+        ("dsctl queue import mails </dev/null", 65, "the input is empty"),
         ("dsctl token list --file missing", 0, "there is no file missing"),
         ("dsctl cache set k v --ttl 400d", 0, ""),
         ("dsctl cache set-policy legacy", 64, "choose refuse"),
