@@ -1,5 +1,6 @@
 //! `dsctl cluster …`: the verbs that wait or have an exit code of their own. The others are in `dsync_ops`.
 
+mod founded;
 mod init;
 mod members;
 mod upgrade;

@@ -3,6 +3,7 @@
 use clap::Args;
 use dsync_ops::{Answer as _, Operation as _};
 
+use super::founded::Records;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
@@ -23,7 +24,12 @@ pub(crate) struct Upgrade {
 
 impl Execute for Upgrade {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        let finishes = self.verb.finish;
         let progress = self.verb.run(ctx).await?;
+        if finishes {
+            // An earlier release has not recorded the clusters that it founded.
+            Records::find(&ctx.settings).save_cluster_of_node(ctx).await;
+        }
         ctx.out.show(&progress.view())?;
         Ok(if progress.leaves_nodes_behind() { Exit::Conflict } else { Exit::Done })
     }

@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::stored_name;
 use crate::security;
@@ -122,10 +122,10 @@ pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
 pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(gather_inputs(files, flags))?;
     check_secrets(&resolved)?;
+    let records = stored_name::data_dir_records(&resolved);
     stored_name::restore_name_and_data_dir(&mut resolved);
-    stored_name::record_default_data_dir(&resolved);
     make_data_dir_absolute(&mut resolved);
-    stored_name::check_no_data_in_previous_dir(&resolved)?;
+    stored_name::record_default_data_dir(&records, &resolved.config.data_dir);
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
         if read_stored_name(dir)?.is_none() {
@@ -218,6 +218,12 @@ fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
 /// there.
 pub(super) fn log_level() -> Option<String> {
     std::env::var(Key::LogLevel.name()).ok().filter(|level| !level.trim().is_empty())
+}
+
+/// Returns the directory in which programs keep their state for the current user.
+pub(super) fn user_state_dir() -> Option<PathBuf> {
+    let set = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+    set.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
 }
 
 fn gather_inputs(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dsync_core::config::{Key, NodeConfig, Problem, Refused, Resolved};
+use dsync_core::config::{Key, NodeConfig, Resolved};
 use dsync_core::node::Role;
 
 use super::data_dir;
@@ -23,13 +23,18 @@ fn stored_member_name(dir: &Path) -> Option<String> {
     data_owners(dir).find(|owner| owner.cluster.is_some()).map(|owner| owner.node)
 }
 
-/// Returns the path of the file that records the default DATA_DIR, so that the directory is found
-/// after the host is renamed. Returns `None` unless the node has all roles and uses the default
-/// name and directory.
-fn data_dir_record_path(resolved: &Resolved) -> Option<PathBuf> {
-    let config = &resolved.config;
-    (config.has_all_roles && resolved.is_default(Key::NodeId) && resolved.is_default(Key::DataDir))
-        .then(|| Path::new(&config.data_dir).with_file_name(format!(".default-{}", config.port)))
+/// Returns the files that record where the default DATA_DIR is: one that is found from every working
+/// directory, and one that is found after the host is renamed.
+pub(super) fn data_dir_records(resolved: &Resolved) -> Vec<PathBuf> {
+    let NodeConfig { data_dir, port, has_all_roles, .. } = &resolved.config;
+    if !resolved.is_default(Key::DataDir) {
+        return Vec::new();
+    }
+    let state = super::config::user_state_dir();
+    let of_user = state.map(|it| it.join(format!("dsync/{}-{port}", data_dir.replace('/', "-"))));
+    let beside = Path::new(data_dir).with_file_name(format!(".default-{port}"));
+    let beside = (*has_all_roles && resolved.is_default(Key::NodeId)).then_some(beside);
+    beside.into_iter().chain(of_user).collect()
 }
 
 fn address_file(config: &NodeConfig) -> PathBuf {
@@ -52,12 +57,13 @@ fn matches_recorded_address(config: &NodeConfig) -> bool {
 /// name is not restored if the address has changed, because the machine may then be a clone, which
 /// must not act as the original.
 pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
-    let recorded = data_dir_record_path(resolved).and_then(|file| fs::read_to_string(file).ok());
     let has_member = |dir: &String| stored_member_name(Path::new(dir)).is_some();
-    if let Some(dir) =
-        recorded.filter(|dir| has_member(dir) && !has_member(&resolved.config.data_dir))
-    {
-        resolved.config.data_dir = dir;
+    if resolved.is_default(Key::DataDir) && !has_member(&resolved.config.data_dir) {
+        let recorded = data_dir_records(resolved).into_iter().flat_map(fs::read_to_string);
+        let mut known = recorded.chain(data_dir::previous_data_dir(&resolved.config));
+        if let Some(dir) = known.find(has_member) {
+            resolved.config.data_dir = dir;
+        }
     }
     if resolved.config.has_all_roles
         && resolved.is_default(Key::NodeId)
@@ -72,46 +78,10 @@ pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
     }
 }
 
-/// Records the default DATA_DIR for [`restore_name_and_data_dir`]. Errors are ignored, because an
-/// unwritable directory is reported when it is opened.
-pub(super) fn record_default_data_dir(resolved: &Resolved) {
-    let dir = &resolved.config.data_dir;
-    if let Some(file) = data_dir_record_path(resolved)
-        && fs::read_to_string(&file).ok().as_ref() != Some(dir)
-    {
+/// Writes the [`data_dir_records`]. Errors are ignored, because the node can run without them.
+pub(super) fn record_default_data_dir(records: &[PathBuf], dir: &str) {
+    for file in records.iter().filter(|file| !fs::read_to_string(file).is_ok_and(|it| it == dir)) {
         drop(file.parent().map(fs::create_dir_all));
         drop(fs::write(file, dir));
     }
-}
-
-/// Refuses to create a default DATA_DIR while the data of the node's last start exists elsewhere.
-///
-/// A node without a secret is exempt if it has one role or no other members, because test scripts
-/// start such nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`].
-pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
-    let config = &resolved.config;
-    let now = &resolved.config.data_dir;
-    if !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
-        return Ok(());
-    }
-    let Some(before) = data_dir::previous_data_dir(config)
-        .filter(|dir| stored_member_name(Path::new(dir)).is_some())
-    else {
-        return Ok(());
-    };
-    // A node that was grown into a cluster may still have no `JOIN`, and would found a second one.
-    let names_members = !config.join.is_empty() || !config.peers.is_empty();
-    let has_grown = data_owners(Path::new(&before)).any(|owner| owner.has_other_members);
-    let may_be_scratch = !config.has_all_roles || (!names_members && !has_grown);
-    if may_be_scratch && config.security.secret.is_none() {
-        return Ok(());
-    }
-    let message = format!("the default {now} does not exist, but this node has data in {before}");
-    let join = if has_grown && !names_members { " and JOIN with the other members" } else { "" };
-    let fix =
-        format!("DATA_DIR={before} to use that data, or DATA_DIR={now}{join} to start without it");
-    Err(Refused {
-        problems: vec![Problem::new(Key::DataDir.name(), message, fix)],
-        warnings: Vec::new(),
-    })
 }

@@ -46,7 +46,7 @@ pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> Strin
 }
 
 #[tokio::test]
-async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
+async fn a_cluster_member_finds_its_data_from_another_directory() {
     let mut cluster = machines::prepare(2, 1, "");
     let first = cluster.nodes[0].listen.clone();
     let (_, port) = first.split_once(':').unwrap();
@@ -54,12 +54,35 @@ async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
     let dsd = format!("NODE_TYPE=all NODE_ID=m1 NODE_PORT={port} timeout 60 dsd");
     let script = format!(
         "export DSCTL_ENDPOINTS={first} DSCTL_TIMEOUT=60s; JOIN={first} {dsd} 2>log &
-         dsctl cluster init; dsctl cluster add {}
-         kill -9 $(cat /proc/$!/task/$!/children); wait; mkdir other; cd other; {dsd}",
-        cluster.nodes[1].listen
+         dsctl cluster init; dsctl cluster add {second}
+         kill -9 $(cat /proc/$!/task/$!/children); wait; mkdir other; cd other; {dsd} 2>log &
+         dsctl cluster wait --for all-up; dsctl cache set k moved; dsctl cache get k -e {second}; ls; kill $!; wait",
+        second = cluster.nodes[1].listen
     );
     let moved = run_script(cluster.folder(), &script).await;
-    assert!(moved.expect(78).stderr.contains("and JOIN with the other members"), "{moved}");
+    assert!(
+        moved.expect(0).stdout.contains("moved") && !moved.stdout.contains("data\n"),
+        "{moved}"
+    );
+}
+
+#[tokio::test]
+async fn init_founds_no_second_cluster_with_the_same_secret_unless_told_to() {
+    let cluster = machines::prepare(1, 0, "");
+    let address = &cluster.nodes[0].listen;
+    let (_, port) = address.split_once(':').unwrap();
+    let script = format!(
+        "export DSCTL_ENDPOINTS={address} DSCTL_TIMEOUT=60s
+         dsctl init --secret secret --no-context -q; cp secret before
+         export CLUSTER_SECRET_FILE=$PWD/secret
+         start() {{ NODE_TYPE=all NODE_PORT={port} JOIN={address} DATA_DIR=$1 dsd 2>>log & }}
+         start first; dsctl cluster init -q; kill $!; wait
+         start second; dsctl cluster init || echo second $?
+         dsctl cluster init --again; echo again $?; kill $!; wait; cmp secret before"
+    );
+    let run = run_script(cluster.folder(), &script).await;
+    assert!(run.expect(0).stdout.contains("second 73") && run.stdout.contains("again 0"), "{run}");
+    assert!(run.stderr.contains("nothing was founded"), "{run}");
 }
 
 #[tokio::test]
@@ -297,26 +320,9 @@ mod long {
         let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
         let cloned = run_script(folder.path(), cloned).await;
         assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
-        let in_other_folder = async |settings: &str| {
-            let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
-            run_script(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
-        };
-        for settings in ["JOIN=127.0.0.1:8001", enable_cluster_secret().trim()] {
-            let moved = in_other_folder(settings).await;
-            assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
-        }
-        // Without peers or a secret, the node may belong to a test script, so it starts with a warning.
-        let scratch = "cd other; NODE_TYPE=all NODE_ID=before dsd &
-         dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
-        let scratch = run_script(folder.path(), scratch).await;
-        assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
-
-        let single = "NODE_TYPE=lock NODE_ID=single NODE_PORT=8001";
-        let first =
-            format!("{single} dsd & dsctl cluster wait --for all-up --timeout 60s; kill $!; wait");
-        run_script(folder.path(), &first).await.expect(0);
-        let moved = format!("cd other; {single} {} timeout 20 dsd", enable_cluster_secret().trim());
-        let moved = run_script(folder.path(), &moved).await;
-        assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+        let moved = "mkdir other; cd other; NODE_TYPE=all NODE_ID=before dsd &
+         dsctl cluster wait --for all-up --timeout 60s; dsctl cache get k; kill $!; wait";
+        let moved = run_script(folder.path(), moved).await;
+        assert!(moved.expect(0).stdout.contains("kept"), "{moved}");
     }
 }

@@ -136,8 +136,8 @@ impl RunningNode {
         let node = Self { config, first, others, overflow, mixed, shared, server, span };
         node.serve(listener, listening_since, host);
         let listen = node.config.listen_address();
-        let advertise = &node.config.advertise;
-        tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
+        let NodeConfig { advertise, data_dir, .. } = &node.config;
+        tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, %data_dir, "listening");
         Ok(node)
     }
 

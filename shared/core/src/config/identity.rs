@@ -300,8 +300,8 @@ pub(super) fn read_addresses(values: &mut Values, key: Key) -> Vec<Address> {
     }
 }
 
-/// Reads `DATA_DIR`. The default is `data/<role>/<node id>` in the working directory. For a node
-/// with a generated name, the host name and the port replace the id.
+/// Reads `DATA_DIR`. The default is `data/<role>/<node id>` in the working directory of the node's
+/// first start. For a node with a generated name, the host name and the port replace the id.
 pub(super) fn read_data_dir(
     values: &mut Values,
     role: Option<Role>,

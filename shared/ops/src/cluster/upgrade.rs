@@ -44,7 +44,7 @@ pub struct Upgrade {
     /// Activate the latest format; after that you cannot go back to the earlier version
     #[arg(long)]
     #[param(skip)]
-    finish: bool,
+    pub finish: bool,
     #[command(flatten)]
     only: OnlyRole,
 }
