@@ -19,7 +19,7 @@ import { trouble } from "./parts.js";
  */
 
 /** @type {Role[]} */
-const ROLES = ["reader", "writer", "admin"];
+const ROLES = ["monitor", "reader", "writer", "admin"];
 /** These routes take no `Idempotency-Key`. A repetition does no harm, as the page names the jobs or the node. */
 const WITHOUT_KEY = ["queue/dlq-redrive", "queue/dlq-purge", "raft/transfer"];
 const TOLD_MS = 8_000;

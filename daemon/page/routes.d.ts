@@ -1,6 +1,6 @@
 // The fields that the page reads of the node's answers; /v1/openapi.json describes all of them.
 
-type Role = "reader" | "writer" | "admin";
+type Role = "monitor" | "reader" | "writer" | "admin";
 type JobState = "ready" | "leased" | "delayed" | "dead";
 type Page<T> = { items: T[]; more: boolean };
 type Scan<T> = { items: T[]; next: number | null };
@@ -19,7 +19,7 @@ interface Routes {
   "queue/dlq-errors": Scan<ErrorGroup>;
   "queue/job-show": JobStatus;
   "queue/cron-list": Page<Schedule>;
-  "cache/stats": { items: CacheStats[]; usage: Record<"keys" | "bytes" | "bytes_max" | "evicted", number> | null };
+  "cache/stats": { items: CacheStats[]; usage: Record<"keys" | "bytes" | "bytes_max" | "data_bytes" | "cached_bytes" | "evicted", number> | null };
   "cache/keys": Page<CacheKey>;
   "cache/inspect": CacheInspection;
   "cluster/status": { items: NodeStatus[]; processes?: NodeProcess[] };

@@ -22,7 +22,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("daemon/src/gateways/http/sqs/mod.rs", 1, "errors of serde_json"),
     (
         "daemon/src/gateways/node/redaction.rs",
-        3,
+        2,
         "the key of a setting, and the shared constants that start refusals for memory",
     ),
     ("daemon/src/raft/storage/identity/stored.rs", 1, "the first line of a file"),

@@ -3,12 +3,13 @@
 //! Twelve clients, four of which use the Redis protocol, work on fifty keys for up to a minute.
 
 mod collections;
+mod late;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync::cache::{Policy, Set};
+use dsync::cache::Set;
 use dsync_harness::cache::CacheTestClient;
 use dsync_harness::cache::nodes::Nodes;
 use dsync_harness::load::cache::resp_load::{self, RespClient};
@@ -76,23 +77,22 @@ async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     let cache = nodes.client(0);
     let mut locks = Vec::new();
     let lock = Set::new("0").if_absent().ttl(Duration::from_secs(3_600));
-    // With a time to live, the counter would lose its pin when it gains a digit.
     cache.set(counter, Set::new("0").if_absent()).await.expect("it has room");
-    // With the eviction policy, locks could take only half of the store.
-    cache.set_policy(Policy::Refuse).await.expect("it is set");
-    while cache.usage().await.expect("it has a usage").pinned_bytes < (1 << 20) - 12_000 {
+    while cache.usage().await.expect("it has a usage").data_bytes < (1 << 20) - 12_000 {
         let more: Vec<String> = (0..4).map(|n| format!("lock-{}", locks.len() + n)).collect();
         let set = cache.set_many(more.iter().map(|key| (key, lock.clone()))).await;
         assert!(set.expect("they are good").iter().all(Result::is_ok));
         locks.extend(more);
     }
-    cache.set_policy(Policy::Evict).await.expect("it is set");
     locks
 }
 
 async fn check_linearizability(evicts: bool, seed: u64) {
-    let (lines, lasts) =
-        if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", RUN_DURATION / 2) } else { ("", RUN_DURATION) };
+    let (lines, lasts) = if evicts {
+        ("CACHE_MEMORY_BYTES=1MiB\nCACHE_EVICT=key\n", RUN_DURATION / 2)
+    } else {
+        ("", RUN_DURATION)
+    };
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
     let mut nodes = Nodes::start(true, lines).await;

@@ -11,8 +11,9 @@ use dsync_core::cache::eviction::{Candidate, Policy, Usage};
 use dsync_core::cache::import::{Change, Obstacle, Phase, Status, Step};
 use dsync_core::cache::item::{Expiry, Item};
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
+use dsync_core::cache::places::Places;
 use dsync_core::cache::removal::Scope;
-use dsync_core::cache::statistics::{CommonPrefix, KeyCounts, Statistics};
+use dsync_core::cache::statistics::{Census, KeyCounts, Statistics};
 use dsync_core::cache::stream::BatchResult;
 use dsync_core::migrate::cache::{Member, Merged, Session, View, WritePayload, Writer};
 use dsync_core::node::ClusterId;
@@ -88,6 +89,10 @@ fn scope() -> Scope {
     Scope::new(vec![prefix()], Some("~".into()))
 }
 
+fn places() -> Places {
+    Places::parse("3,p").unwrap()
+}
+
 fn size() -> Size {
     Size { keys: 1, bytes: 300, limit: 400 }
 }
@@ -99,10 +104,10 @@ fn usage() -> Usage {
         policy,
         size,
         counted_bytes: 301,
-        pinned_bytes: 2,
-        lasting_bytes: 1,
-        exempt_bytes: 5,
-        exempt_databases: 6,
+        mark_bytes: 2,
+        unused: 1,
+        data_bytes: 5,
+        undeclared_databases: 6,
         evictable: 3,
         evicted: 4,
     }
@@ -210,6 +215,9 @@ pub(crate) fn all_requests() -> Vec<CacheRequest> {
         CacheRequest::Statistics,
         CacheRequest::LastingPrefixes,
         CacheRequest::ExemptingCollections,
+        CacheRequest::Places,
+        CacheRequest::Declare(places()),
+        CacheRequest::Census(places()),
     ];
     first.into_iter().chain(keys).chain(rest).collect()
 }
@@ -219,7 +227,7 @@ fn requests() {
     let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport Statistics LastingPrefixes ExemptingCollections)
+        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport Statistics LastingPrefixes ExemptingCollections Places Declare Census)
     ));
 }
 
@@ -251,15 +259,17 @@ fn replies() {
             databases: vec![KeyCounts { keys: 300, expiring: 2 }],
             expired: 400,
         })),
-        CacheReply::Prefixes(vec![CommonPrefix { prefix: "p:".to_owned(), percent: 60 }]),
+        CacheReply::Prefixes,
         CacheReply::Elements(reports::contents()),
-        CacheReply::Collections(vec![(3, key())]),
+        CacheReply::Collections,
+        CacheReply::Places(places(), 300),
+        CacheReply::Census(Box::<Census>::default()),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import Statistics Prefixes Elements Collections),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import Statistics Prefixes Elements Collections Places Census),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -294,6 +304,7 @@ fn what_the_memory_is_asked() {
         Command::Open,
         executed::effects(),
         Command::Import(Step { position: 300, change: Change::Begin }),
+        Command::Declare(places()),
     ];
     let queries = [
         Query::Get(key()),
@@ -317,7 +328,7 @@ fn what_the_memory_is_asked() {
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open Effects Import),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open Effects Import Declare),
         ),
         golden(
             &queries,

@@ -123,7 +123,7 @@ impl RoleClients {
                 for line in [
                     "invalidate --prefix key- --yes",
                     "invalidate --prefix counter- --yes",
-                    "set-policy evict",
+                    "set-policy evict --prefix key --yes",
                 ] {
                     group.dsctl(&format!("cache {line}")).await;
                 }

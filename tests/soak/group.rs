@@ -18,7 +18,7 @@ use super::clients::Clients;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_REMOVED: i32 = 77;
 /// A cache limit that is reached in the first rounds, so that any later growth is a leak.
-const SMALL_CACHE: &str = "CACHE_MEMORY_BYTES=1MiB";
+const SMALL_CACHE: &str = "CACHE_MEMORY_BYTES=1MiB\nCACHE_EVICT=key";
 
 /// A cluster of three running nodes. On Raft, a spare node occasionally replaces one of them.
 pub(super) struct Group {

@@ -102,6 +102,8 @@ pub(crate) enum Token {
 /// What the holder of a token may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RightArg {
+    /// Read metrics and the status of nodes, but no data
+    Monitor,
     /// Read
     Reader,
     /// Read, take locks, push and pop jobs, change cached keys
@@ -113,6 +115,7 @@ pub(crate) enum RightArg {
 impl From<RightArg> for Right {
     fn from(arg: RightArg) -> Self {
         match arg {
+            RightArg::Monitor => Self::Monitor,
             RightArg::Reader => Self::Reader,
             RightArg::Writer => Self::Writer,
             RightArg::Admin => Self::Admin,

@@ -4,6 +4,7 @@ mod get;
 mod invalidate;
 mod keys;
 mod load;
+mod policy;
 mod set;
 pub(super) mod stats;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod view_tests;
 use self::get::{Get, Mget};
 use self::invalidate::Invalidate;
 use self::keys::Keys;
+use self::policy::SetPolicy;
 use self::set::{Mset, Set};
 use self::stats::Stats;
 use crate::verbs::subcommands;

@@ -8,13 +8,8 @@ use dsync_doctor::Observations;
 use serde_json::Value;
 
 /// The texts after which a warning, a finding or an admin action continues with a cache key or a pattern.
-const BEFORE_CACHE_KEY: [&str; 5] = [
-    " key=",
-    "cache clear-fence ",
-    "admin action: clear ",
-    " the collection ",
-    " these keys begin with ",
-];
+const BEFORE_CACHE_KEY: [&str; 4] =
+    [" key=", "cache clear-fence ", "admin action: clear ", " these keys begin with "];
 
 /// Redacts what the doctor has observed, before it writes its findings.
 pub(super) fn observations(seen: &mut Observations) {
@@ -142,11 +137,6 @@ mod tests {
     fn cache_keys_and_groups_are_removed() {
         let line = |key| json!({"message": format!("lost key={key}"), "fields": {"key": key}});
         assert_eq!(log_line(line("user ann")), line(MASKED));
-        let full = |key| {
-            let key = dsync::cache::LongKey::parse("key", key).unwrap();
-            document(dsync_core::cache::exempt::full_message(Some(&key)).into())
-        };
-        assert_eq!(full("jobs of ann"), full("jobs of bob"));
         let group = |name: &str| Obstacle::Group {
             group: Name::parse("group", name).unwrap(),
             limit: 1,

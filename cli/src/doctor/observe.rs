@@ -78,7 +78,6 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let containers = containers.into_iter().map(|one| one.seen).collect();
     let is_whole = plan.scope == Scope::Cluster;
     let of_installed_file = is_whole.then(|| check_installed_file(ctx, &reach, &nodes));
-    let cache = cache.unwrap_or_default();
     Observations {
         of_installed_file: of_installed_file.flatten().unwrap_or_default(),
         startable: node_files::find_startable_nodes(&reach, &nodes),
@@ -87,9 +86,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         write,
         queues,
         work,
-        cache: cache.usage,
-        lasting_prefixes: cache.lasting_prefixes,
-        exempting_collections: cache.exempting_collections,
+        cache,
         upgrades,
         containers,
         of_containers,

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
-use dsync::cache::{LongKey, Usage};
-use dsync_core::cache::statistics::CommonPrefix;
+use dsync::cache::Usage;
 use dsync_core::node::Role;
 use dsync_core::problem::ProbeRequest;
 use dsync_core::{Code, Fault};
@@ -81,35 +80,13 @@ async fn probe_role(
     Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried, took_ms })
 }
 
-/// How full the cache is, and which keys fill the shares that near their limit.
-#[derive(Default)]
-pub(super) struct CacheRoom {
-    pub(super) usage: Option<Usage>,
-    pub(super) lasting_prefixes: Vec<CommonPrefix>,
-    pub(super) exempting_collections: Vec<(u8, LongKey)>,
-}
-
 /// Asks a cache node that is serving how full the cache is.
-pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<CacheRoom> {
+pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<Usage> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
     let client = &met.iter().find(serves)?.route.client;
-    let ask = async |request| {
-        let asked = client.cache(request, call_options(ctx, EACH, None));
-        tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()
-    };
-    let CacheReply::Usage(usage) = ask(CacheRequest::Usage).await? else { return None };
-    let mut room = CacheRoom { usage: Some(usage), ..CacheRoom::default() };
-    if usage.is_near_lasting_limit()
-        && let Some(CacheReply::Prefixes(prefixes)) = ask(CacheRequest::LastingPrefixes).await
-    {
-        room.lasting_prefixes = prefixes;
-    }
-    if usage.is_near_exempt_limit()
-        && let Some(CacheReply::Collections(all)) = ask(CacheRequest::ExemptingCollections).await
-    {
-        room.exempting_collections = all;
-    }
-    Some(room)
+    let asked = client.cache(CacheRequest::Usage, call_options(ctx, EACH, None));
+    let reply = tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()?;
+    if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
 }
 
 /// Measures some test writes, at each leader and through its followers.

@@ -112,6 +112,8 @@ function nodeTable(stats) {
       ["local reads", percent(localPercent)],
       ["keys", usage && count(usage.keys)],
       ["size", usage && fill(usage.bytes, usage.bytes_max)],
+      ["data", usage && bytes(usage.data_bytes)],
+      ["cached values", usage && bytes(usage.cached_bytes)],
     ]),
     table("Cache nodes", columns, stats.items, (one) => one.address),
     note(`${legend} Counts reset when a node restarts.`),

@@ -22,7 +22,7 @@ impl MessageBudget {
 
     pub(crate) fn budget_for_right(&self, right: Right) -> Arc<InboundBudget> {
         Arc::clone(match right {
-            Right::Reader => &self.readers,
+            Right::Monitor | Right::Reader => &self.readers,
             Right::Writer | Right::Admin => &self.writers,
         })
     }

@@ -23,8 +23,6 @@ struct Cache {
     machine: BackingMachine,
     outbox: Outbox,
     pool: Pool,
-    /// The size of the cache; 0 means no limit.
-    limit: u64,
 }
 
 fn write(words: &[&str]) -> Vec<Write> {
@@ -39,8 +37,7 @@ fn replied(reply: Reply) -> WriteResult {
 impl Cache {
     fn new() -> Self {
         let outbox = Outbox::new(SenderId { node: 1, incarnation: 1 });
-        let mut cache =
-            Self { machine: BackingMachine::new(), outbox, pool: Pool::default(), limit: 0 };
+        let mut cache = Self { machine: BackingMachine::new(), outbox, pool: Pool::default() };
         let evict = Command::SetPolicy { policy: Policy::Evict, if_none: false };
         cache.apply(&Batch { commands: vec![evict, Command::Open], limit: 0 });
         cache
@@ -53,7 +50,7 @@ impl Cache {
     /// Commits a copy of the current batch, without telling the outbox.
     fn commit(&mut self) -> Vec<Vec<WriteResult>> {
         let tasks = [Task::Write(self.outbox.send(0).unwrap())];
-        let input = Input { term: 1, limit: self.limit, ..Input::default() };
+        let input = Input { term: 1, ..Input::default() };
         let source = Source::Held(&self.machine);
         let proposal =
             execute_with_scripts(source, input, &tasks, Pace::Slow, Some(&self.pool)).unwrap();
@@ -71,50 +68,32 @@ impl Cache {
     }
 
     fn run(&mut self, words: &[&str]) -> WriteResult {
-        self.outbox.submit(write(words), 0, 0);
+        self.outbox.submit(0, write(words), 0, 0);
         self.finish()
     }
 }
 
 #[test]
-fn a_late_script_changes_older_values_and_evicts_only_what_it_overwrites_blindly() {
+fn a_late_script_runs_whole_on_older_values_or_not_at_all() {
     let overwrite = "redis.call('set', KEYS[1], 'late') redis.call('sadd', 'tags', KEYS[1])";
+    let pop = "redis.call('sadd', 'tags', 1) return redis.call('getdel', KEYS[1])";
     for (script, is_older, expected) in [
         (RELEASE, true, Reply::Nil),
         (INCREMENT, true, Reply::bulk("8")),
         (INCREMENT, false, Reply::bulk("7")),
         (EXTEND, false, Reply::bulk("7")),
-        (overwrite, true, Reply::Nil),
+        (overwrite, true, Reply::bulk("late")),
+        (overwrite, false, Reply::bulk("7")),
+        (pop, true, Reply::bulk("7")),
     ] {
         let mut cache = Cache::new();
         cache.run(&["set", "k", "7"]);
         let known = if is_older { cache.machine.latest_version() } else { 0 };
-        cache.outbox.submit_late(write(&["eval", script, "1", "k", "7"]), known, 0);
-        assert_eq!(cache.finish(), WriteResult::Late);
+        cache.outbox.submit_late(0, write(&["eval", script, "1", "k", "7"]), known, 0);
+        assert_eq!(cache.finish() == WriteResult::Late, expected != Reply::bulk("7"), "{script}");
+        let tags = Reply::Integer((expected == Reply::bulk("late")).into());
         assert_eq!(cache.run(&["get", "k"]), replied(expected), "{script}");
-        assert_eq!(cache.run(&["exists", "tags"]), replied(Reply::Integer(0)));
-    }
-}
-
-#[test]
-fn a_lock_in_a_hash_is_refused_rather_than_stored_where_it_could_be_evicted() {
-    let take = "if redis.call('exists', KEYS[1]) == 1 then return 0 end \
-        redis.call('hset', KEYS[1], 'a-token-of-the-holder', 1) \
-        return redis.call('pexpire', KEYS[1], 30000)";
-    let mut cache = Cache { limit: 100_000, ..Cache::new() };
-    let granted = replied(Reply::Integer(1));
-    let is_refused = |n: &u32| cache.run(&["eval", take, "1", &format!("lock{n}")]) != granted;
-    let count = (0..1_000).find(is_refused).unwrap();
-    assert_eq!(cache.run(&["eval", take, "1", "more"]), WriteResult::Refused(Refusal::PinsFull));
-    assert_eq!(cache.run(&["set", "other", "me", "nx", "px", "9000"]), replied(Reply::OK));
-    for n in 0..100 {
-        cache.run(&["set", &format!("value{n}"), &"x".repeat(2_000)]);
-    }
-    for n in 0..count {
-        assert_eq!(
-            cache.run(&["eval", take, "1", &format!("lock{n}")]),
-            replied(Reply::Integer(0))
-        );
+        assert_eq!(cache.run(&["exists", "tags"]), replied(tags));
     }
 }
 
@@ -124,7 +103,7 @@ fn a_script_that_two_leaders_left_unanswered_is_not_run_again() {
         [([1, 1], false, true), ([1, 2], true, true), ([1, 2], false, false)]
     {
         let mut cache = Cache::new();
-        cache.outbox.submit(write(&["eval", INCREMENT, "1", "k"]), 0, 0);
+        cache.outbox.submit(0, write(&["eval", INCREMENT, "1", "k"]), 0, 0);
         if was_committed {
             cache.commit();
         }
@@ -186,8 +165,8 @@ fn oversized_data_does_not_pause_a_script() {
 fn a_pipeline_of_endless_scripts_lets_other_writes_go_first() {
     let mut cache = Cache::new();
     let endless = |n: usize| write(&["eval", &format!("while true do end -- {n}"), "0"]);
-    cache.outbox.submit((0..300).flat_map(endless).collect(), 0, 0);
-    let other = cache.outbox.submit(write(&["incr", "n"]), 0, 0);
+    cache.outbox.submit(0, (0..300).flat_map(endless).collect(), 0, 0);
+    let other = cache.outbox.submit(0, write(&["incr", "n"]), 0, 0);
     let mut finished = Vec::new();
     for _ in 0..2 {
         let results = cache.commit();

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
-use dsync_core::compat::format::Format;
+use dsync_core::access::{ClusterTokens, Entry, Right};
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::node::same_node;
 use dsync_core::problem::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::protocol::error::CausedFault;
@@ -194,6 +195,15 @@ impl RoleService {
     }
 
     async fn update_tokens(&self, list: String) -> Result<AdminReply, CausedFault> {
+        // A node of format 7 could not read the list any more.
+        let is_monitor = |entry: &Entry| entry.right == Right::Monitor;
+        if self.parts.storage.format().is_some_and(|format| !format.has(Rule::MonitorTokens))
+            && ClusterTokens::parse(&list).is_ok_and(|list| list.entries().any(is_monitor))
+        {
+            let text = "the role monitor is available only after the upgrade is finished";
+            return Err(CausedFault::new(Code::Incompatible, text)
+                .hint("run `dsctl cluster upgrade --finish`"));
+        }
         self.security()?.change_tokens(&list).await.map(AdminReply::Tokens)
     }
 

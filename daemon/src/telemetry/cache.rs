@@ -42,7 +42,7 @@ struct StoreMetrics {
     keys: Level,
     bytes: Level,
     limit: Level,
-    pinned: Level,
+    data: Level,
     evicts: Level,
     evictions: Counter,
 }
@@ -54,7 +54,7 @@ impl StoreMetrics {
             ("keys", "Keys in the cache", &self.keys),
             ("bytes", "Bytes that count against the limit of the cache", &self.bytes),
             ("limit_bytes", "Limit of the cache; 0 if it has none", &self.limit),
-            ("pinned_bytes", "Bytes that cannot be evicted: locks, fences, loads", &self.pinned),
+            ("data_bytes", "Bytes that are never evicted", &self.data),
             ("evicts", "1 if a full cache evicts, 0 if it refuses writes", &self.evicts),
         ] {
             registry.register(name, help, level.clone());
@@ -66,7 +66,7 @@ impl StoreMetrics {
         self.keys.set(usage.size.keys);
         self.bytes.set(usage.size.bytes);
         self.limit.set(usage.size.limit);
-        self.pinned.set(usage.pinned_bytes);
+        self.data.set(usage.kept_bytes());
         self.evicts.set(u64::from(usage.policy == Policy::Evict));
         raise_counter_to(&self.evictions, usage.evicted);
     }

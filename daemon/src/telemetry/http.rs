@@ -273,7 +273,7 @@ impl Pages {
 fn unauthorized_page() -> Page {
     let why = format!(
         "a token is required: send Authorization: Bearer TOKEN; {}\n",
-        token_creation_hint(Right::Reader, &[])
+        token_creation_hint(Right::Monitor, &[])
     );
     let how = (header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     with_header(page(StatusCode::UNAUTHORIZED, why), how)

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use dsync_core::Code;
 use dsync_core::cache::eviction::Usage;
-use dsync_core::cache::statistics::CommonPrefix;
 use dsync_core::compat::format::Upgrade;
 use dsync_core::node::{ALL_ROLES, ClusterId, Role};
 use dsync_core::problem::{
@@ -294,11 +293,6 @@ pub struct Observations {
     pub work: WorkObservation,
     /// The cache usage, or `None` if there is no cache, it did not answer, or it is mid-upgrade.
     pub cache: Option<Usage>,
-    /// The most common prefixes of the cache's lasting pins. Only collected if they near their limit.
-    pub lasting_prefixes: Vec<CommonPrefix>,
-    /// The exempt databases, each with a collection that makes it exempt. Only collected if they
-    /// near their limit.
-    pub exempting_collections: Vec<(u8, dsync_core::cache::op::Key)>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.

@@ -1,6 +1,7 @@
 //! Names who causes a finding about memory or speed: the largest producers, keys, clients and
 //! scripts, or another application that shares Redis.
 
+use dsync_core::cache::statistics::first_prefix;
 use dsync_core::node::Role;
 use dsync_core::problem::{CheckId, Fix};
 use dsync_core::text::{bytes, duration};
@@ -37,8 +38,8 @@ pub(super) fn name_largest_users(observed: &Observations, checks: &mut [Check]) 
     }
 }
 
-const OF_CACHE: [CheckId; 3] =
-    [CheckId::CacheSpace, CheckId::CacheCollections, CheckId::EarlyEviction];
+const COMMON_KEYS: u64 = 100;
+const OF_CACHE: [CheckId; 2] = [CheckId::CacheSpace, CheckId::EarlyEviction];
 const OF_LOAD: [CheckId; 6] = [
     CheckId::Stalls,
     CheckId::Cpu,
@@ -85,14 +86,24 @@ fn blame_producer(usage: &UsageReport, check: &mut Check) -> Vec<String> {
 fn describe_keys(usage: &UsageReport) -> Vec<String> {
     let prefixes = usage.prefixes.iter().take(NAMED_MAX).map(|it| {
         let PrefixUsage { prefix, keys, bytes: size } = it;
-        (*size, format!("about {keys} keys with the prefix {prefix:?} take {}", bytes(*size)))
+        // The prefix of a few keys may include the secret of their session.
+        let shown = if *keys < COMMON_KEYS { first_prefix(prefix).unwrap_or("") } else { prefix };
+        (*size, format!("about {keys} keys with the prefix {shown:?} take {}", bytes(*size)))
     });
     let keys = usage.keys.iter().take(1).map(|LargeKey { key, kind, bytes: size }| {
-        (*size, format!("the largest key is the {kind} {key:?}, with {}", bytes(*size)))
+        // People paste the report into tickets, and a whole key may be a session's secret.
+        let prefix =
+            first_prefix(key).map_or_default(|prefix| format!(" with the prefix {prefix:?}"));
+        (*size, format!("the largest key is a {kind}{prefix}, and takes {}", bytes(*size)))
     });
     let mut all: Vec<_> = prefixes.chain(keys).collect();
     all.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
-    all.into_iter().map(|(_, line)| line).collect()
+    let databases = usage.databases.iter().take(NAMED_MAX);
+    let databases: Vec<_> =
+        databases.map(|(db, size)| format!("{} in database {db}", bytes(*size))).collect();
+    let databases =
+        (!databases.is_empty()).then(|| format!("data takes {}", databases.join(", and ")));
+    all.into_iter().map(|(_, line)| line).chain(databases).collect()
 }
 
 fn describe_load(usage: &UsageReport) -> Vec<String> {

@@ -63,7 +63,8 @@ async fn fences_expiry_and_loads(
     let LongPage { items, more } = cache.list(&any::<Selector>(), Some(&after), 100).await?;
     drop::<(Vec<LongKeyView>, bool)>((items, more));
     let _: Usage = cache.set_policy(Policy::Evict).await?;
-    let _: Option<u64> = cache.usage().await?.percent();
+    let usage = cache.usage().await?;
+    let _: (Option<u64>, u64, u64) = (usage.percent(), usage.kept_bytes(), usage.cached_bytes());
     let load = Load::new().ttl(minute).stale_while_loading(minute).wait(minute);
     let load = load.tag("t").map_err(CacheError::from)?;
     let loaded: Loaded = cache.get_or_load("k", &load, async || Ok("value")).await?;
@@ -83,13 +84,13 @@ fn loaded() -> ([Loaded; 2], [LoadError<Fault>; 2], [Policy; 3]) {
 
 fn usage() -> Usage {
     Usage {
-        exempt_bytes: 0,
-        exempt_databases: 0,
+        unused: 0,
+        undeclared_databases: 0,
         policy: any::<Policy>(),
         size: any::<Size>(),
         counted_bytes: any::<u64>(),
-        pinned_bytes: any::<u64>(),
-        lasting_bytes: any::<u64>(),
+        mark_bytes: any::<u64>(),
+        data_bytes: any::<u64>(),
         evictable: any::<u64>(),
         evicted: any::<u64>(),
     }

@@ -92,52 +92,26 @@ async fn check_eviction_reaches_every_replica(nodes: &Nodes) {
     }
 }
 
-async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
+async fn check_full_of_data(nodes: &Nodes) {
     let cache = nodes.client(0);
-    let lock = Set::new(vec![0; 128]).if_absent().ttl(HOUR);
+    let lock = Set::new(vec![0; 2_000]).if_absent().ttl(HOUR);
     let mut taken = 0;
     let refusal = loop {
-        let sets = (0..50).map(|n| (format!("lock/{}", taken + n), lock.clone()));
-        let done = cache.set_many(sets).await.unwrap();
-        taken += done.iter().filter(|one| one.is_ok()).count();
-        if let Some(refusal) = done.into_iter().find_map(Result::err) {
-            break refusal;
+        match cache.set(&format!("lock/{taken}"), lock.clone()).await {
+            Ok(_) => taken += 1,
+            Err(refusal) => break refusal,
         }
     };
     let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
-    assert!(fault.message.contains("lock-like keys"), "{fault}");
+    assert!(fault.hint.unwrap().contains("set-policy evict --db"));
     assert_eq!(cache.expire("lock/0", HOUR).await.unwrap().map(drop), Some(()), "a renewal fits");
-    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 4 * 3) < 2_000);
-    let fenced = cache.clone().fenced(Token(1)).set("new fence", "x").await;
-    assert!(matches!(fenced, Err(CacheError::NoRoom(_))), "{fenced:?}");
-    flood(&cache).await;
-    cache.invalidate_prefix("flood").await.unwrap();
     let load = dsync::cache::Load::new();
     let large = vec![1; 512 * 1024];
     let loaded = cache.get_or_load("k", &load, async || Ok::<_, ()>(large.clone())).await.unwrap();
     assert!(loaded.as_bytes() == large, "a full cache keeps nobody from his data");
     let Loaded::Fresh { stored: Err(why), .. } = loaded else { panic!("{loaded:?}") };
     assert!(why.to_string().contains("full"), "{why}");
-    assert_eq!(cache.invalidate_prefix("lock/").await, Ok(u64::try_from(taken).unwrap()));
-}
-
-/// Django creates a session with a set-if-absent and a TTL of two weeks, which looks like taking a
-/// lock. It writes only some sessions again.
-async fn check_django_sessions_are_not_pinned(nodes: &Nodes) {
-    let cache = nodes.client(0);
-    let session = Set::new("lang=en").ttl(HOUR);
-    let pinned = cache.usage().await.unwrap().pinned_bytes;
-    let users = numbered_keys("user", 20);
-    set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
-    let of_django = numbered_keys(":1:django.contrib.sessions.cache", 1_500);
-    for (saved, anonymous) in numbered_keys("visitor", 1_500).chunks(50).zip(of_django.chunks(50)) {
-        set_all(&cache, anonymous, &session.clone().if_absent().ttl(14 * 24 * HOUR)).await;
-        set_all(&cache, saved, &session.clone().if_absent()).await;
-        set_all(&cache, saved, &session).await;
-        assert_eq!(count_present(&cache, &users).await, 20);
-    }
-    assert_eq!(cache.usage().await.unwrap().pinned_bytes, pinned);
-    cache.invalidate_prefix("").await.unwrap();
+    assert_eq!(cache.invalidate_prefix("lock/").await, Ok(taken));
 }
 
 async fn check_refuse_policy(nodes: &mut Nodes) {
@@ -179,26 +153,11 @@ async fn counters_and_locks_survive_ordinary_caching() {
         assert_eq!(nodes.at(1).get(key).await.unwrap().as_deref(), Some("40"), "{key}");
     }
 
-    // Django's `get_or_set` writes its values with a set-if-absent, which looks like taking a lock.
-    let add = |ttl| Set::new(vec![0; 128]).if_absent().ttl(ttl);
-    let values = numbered_keys("unread", 3_000);
     let locks = numbered_keys("lock", 20);
-    let mut stored = Vec::new();
-    for keys in values.chunks(50) {
-        let done = cache.set_many(keys.iter().map(|key| (key.clone(), add(24 * HOUR)))).await;
-        for (key, done) in keys.iter().zip(done.unwrap()) {
-            assert!(matches!(done, Ok(_) | Err(CacheError::NoRoom(_))), "{done:?}");
-            stored.extend(done.is_ok().then(|| key.clone()));
-        }
-    }
-    // The counters are pinned too, but have a share of their own.
-    let usage = cache.usage().await.unwrap();
-    assert!((usage.pinned_bytes - usage.lasting_bytes).abs_diff(LIMIT / 2) < 2_000, "{usage:?}");
-    set_all(&cache, &locks, &add(HOUR)).await;
+    set_all(&cache, &locks, &Set::new(vec![0; 200]).if_absent().ttl(HOUR)).await;
+    set_all(&cache, &locks, &Set::new("renewed").keep_ttl()).await;
     flood(&cache).await;
-    for keys in [locks, stored].concat().chunks(200) {
-        assert_eq!(count_present(&cache, keys).await, keys.len());
-    }
+    assert_eq!(count_present(&cache, &locks).await, locks.len());
 }
 
 mod long {
@@ -211,8 +170,7 @@ mod long {
         check_fence_survives_eviction(&nodes).await;
         check_eviction_metrics(&nodes).await;
         check_eviction_reaches_every_replica(&nodes).await;
-        check_django_sessions_are_not_pinned(&nodes).await;
-        locks_get_three_quarters_of_the_store(&nodes).await;
+        check_full_of_data(&nodes).await;
         check_refuse_policy(&mut nodes).await;
     }
 }

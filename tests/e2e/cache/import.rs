@@ -218,7 +218,9 @@ async fn only_evictable_values_are_left_out_for_lack_of_room() {
     let mut old = OldCache::of(&redis);
     old.fill(keys, "refuse");
     let before = old.keys();
-    let cluster = start(1, redis_lines(redis.port()) + "CACHE_MEMORY_BYTES=1048576\n").await;
+    let cluster =
+        start(1, redis_lines(redis.port()) + "CACHE_MEMORY_BYTES=1048576\nCACHE_EVICT=key/\n")
+            .await;
     let blocked = wait_for_problem(&cluster, "but the limit is 1048576").await;
     assert!(blocked["fix"].as_str().unwrap().contains("CACHE_MEMORY_BYTES"), "{blocked:#}");
     assert_eq!(old.keys(), before, "Redis is unchanged");

@@ -100,7 +100,7 @@ mod long {
 
     #[tokio::test]
     async fn sessions_that_large_values_evict_are_named_with_those_values() {
-        let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB").await;
+        let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB\nCACHE_EVICT=0").await;
         let mut client = Resp::open(&cluster.nodes[0].listen).await;
         let (session, page) = ("s".repeat(1_000), "p".repeat(4_000));
         let pages = || (0..700).map(|number| format!("page:{number}"));

@@ -420,6 +420,7 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
             | KeyRequest::Run { .. },
         )
         | CacheRequest::SetPolicy(_)
+        | CacheRequest::Declare(_)
         | CacheRequest::SkipImport => Vec::new(),
         CacheRequest::Key(_)
         | CacheRequest::Usage
@@ -427,6 +428,8 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
         | CacheRequest::Statistics
         | CacheRequest::LastingPrefixes
         | CacheRequest::ExemptingCollections
+        | CacheRequest::Places
+        | CacheRequest::Census(_)
         | CacheRequest::Import
         | CacheRequest::View => {
             assert_eq!(kind.rules().idempotency, Idempotency::ReadOnly, "{kind:?}");

@@ -121,6 +121,45 @@ async fn an_element_is_pushed_back_if_the_client_leaves_during_the_pop() {
 }
 
 #[tokio::test]
+async fn the_elements_that_a_dead_or_frozen_node_has_popped_come_back() {
+    for signal in [Signal::KILL, Signal::STOP] {
+        let nodes = Nodes::start(false, "CACHE_LEASE_MS=2000\n").await;
+        nodes.make_leader(0).await;
+        let mut other = connect(&nodes, 0).await;
+        other.expect(&[("RPUSH q job", ":1"), ("ZADD z 1 job", ":1")]).await;
+        nodes.wait_for_read_leases(1_000).await;
+        // The pops are executed, but their replies wait until the lease of the paused node has ended.
+        nodes.cluster.nodes[2].signal(Signal::STOP);
+        let workers =
+            [block(&nodes, 1, "BRPOP q 0", 1).await, block(&nodes, 1, "BZPOPMIN z 0", 2).await];
+        sleep(Duration::from_millis(200)).await;
+        nodes.cluster.nodes[1].signal(signal);
+        nodes.cluster.nodes[2].signal(Signal::CONT);
+        drop(workers);
+        let ask = async |line| connect(&nodes, 0).await.ask(line).await;
+        nodes
+            .cluster
+            .wait_until("a write", async || (ask("SET k x").await == "+OK").then_some(()))
+            .await;
+        let are_back = async || (ask("EXISTS q z").await == ":2").then_some(());
+        nodes.cluster.wait_until("the elements to come back", are_back).await;
+    }
+}
+
+#[tokio::test]
+async fn a_delivered_element_does_not_come_back_whatever_its_client_does_next() {
+    let nodes = Nodes::start(false, "").await;
+    let mut workers = join_all([0, 1, 2, 1].map(|node| connect(&nodes, node))).await;
+    workers[0].expect(&[("RPUSH q a a a a", ":4")]).await;
+    for worker in &mut workers {
+        worker.expect(&[("BLPOP q 0", "*2 $1 q $1 a")]).await;
+    }
+    drop(workers.pop());
+    workers[0].expect(&[("SET k x", "+OK")]).await;
+    workers[1].expect(&[("BLPOP q 8", "*-1")]).await;
+}
+
+#[tokio::test]
 async fn workers_get_every_job_once_although_the_leader_is_killed() {
     const JOBS: usize = 300;
     let mut nodes = Nodes::start(false, "").await;

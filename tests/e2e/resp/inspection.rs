@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use dsync::cache::CacheError;
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
@@ -88,19 +87,6 @@ async fn native_verbs_refuse_to_read_a_collection_but_expire_and_delete_it() {
     client.expect(&[("TYPE jobs", "+none")]).await;
 }
 
-/// Pushes to a list until the cache refuses, and returns the refusal.
-async fn fill_list(client: &mut Resp, key: &str) -> String {
-    for size in [20_000, 1_000, 10] {
-        for round in 0.. {
-            assert!(round < 1_000, "the list grows without a limit");
-            if client.call(["RPUSH", key, &"x".repeat(size)]).await.starts_with("-OOM") {
-                break;
-            }
-        }
-    }
-    client.call(["RPUSH", key, "last"]).await
-}
-
 async fn wait_for_policy(client: &mut Resp, policy: &str) {
     wait_until(policy, async || {
         let config = client.ask("CONFIG GET maxmemory-policy").await;
@@ -111,32 +97,12 @@ async fn wait_for_policy(client: &mut Resp, policy: &str) {
 }
 
 #[tokio::test]
-async fn a_database_that_is_exempt_from_eviction_is_reported() {
-    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1048576").await;
-    let diagnose =
-        async || nodes.cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.stdout;
+async fn each_database_reports_its_own_policy() {
+    let nodes = Nodes::start(false, "CACHE_EVICT=0\n").await;
     let (mut jobs, mut values) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
     jobs.expect(&[("SELECT 3", "+OK")]).await;
-    wait_for_policy(&mut jobs, "allkeys-lfu").await;
-    jobs.expect(&[("RPUSH celery 1", ":1")]).await;
-    wait_for_policy(&mut jobs, "noeviction").await;
     wait_for_policy(&mut values, "allkeys-lfu").await;
-    assert!(!diagnose().await.contains("DS-WRITE-011"));
-
-    assert!(fill_list(&mut jobs, "celery").await.contains("the collection ~3:celery"));
-    let report = diagnose().await;
-    assert!(report.contains(r#"database 3 holds the collection \"~3:celery\""#), "{report}");
-    let usage = nodes.cluster.dsctl(&["cache", "policy", "-o", "json"]).await.ok();
-    assert_eq!(usage["exempt_databases"], json!([3]));
-    assert!(usage["exempt_bytes"].as_u64().unwrap() > 900_000, "{usage}");
-
-    // The first key is in the exempt database, and the second needs more than the rest of the cache.
-    for (key, text) in [("~3:value", "the collection ~3:celery"), ("value", "holds a collection")] {
-        let refusal = nodes.client(1).set(key, vec![0; 200_000]).await.unwrap_err();
-        let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
-        assert!(fault.message.contains(text), "{fault}");
-        assert!(fault.hint.unwrap().contains("another Redis database"));
-    }
+    wait_for_policy(&mut jobs, "noeviction").await;
 }
 
 #[tokio::test]
@@ -183,9 +149,8 @@ async fn a_token_reaches_the_binary_keys_of_its_prefix_and_learns_no_other_name(
     limited.expect(&[("FLUSHDB", "+OK"), ("DBSIZE", ":0")]).await;
     admin.expect(&[("DBSIZE", ":1")]).await;
 
-    assert!(fill_list(&mut admin, "payroll").await.contains("the collection payroll"));
-    for refusal in [limited.ask("SET web/a 1").await, ask("POST /v1/cache/set/web/a").await.text()]
-    {
-        assert!(refusal.contains("because a collection has no time to live"), "{refusal}");
-    }
+    admin.expect(&[("MSET a 1 b 2", "+OK")]).await;
+    limited.expect(&[("SET web/a 1", "+OK")]).await;
+    let keyspace = limited.ask("INFO keyspace").await;
+    assert!(keyspace.contains("db0:keys=1,"), "{keyspace}");
 }

@@ -38,6 +38,24 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
 }
 
 #[tokio::test]
+async fn a_long_key_is_listed_by_its_whole_name() {
+    let nodes = Nodes::start(false, "").await;
+    let mut client = connect(&nodes, 0).await;
+    let name = format!("tpl:{}:user7", "x".repeat(2_000));
+    let listed = format!("*1 ${} {name}", name.len());
+    for write in [format!("SET {name} 1"), format!("APPEND {name} 2"), format!("EXPIRE {name} 600")]
+    {
+        client.ask(&write).await;
+        client.expect(&[("KEYS *:user7", &listed), ("KEYS tpl:*", &listed)]).await;
+    }
+    client.ask(&format!("RENAME {name} short")).await;
+    client.expect(&[("KEYS *", "*1 $5 short")]).await;
+    client.ask(&format!("RENAME short {name}")).await;
+    assert!(client.ask("SCAN 0 MATCH *user7").await.ends_with(&listed));
+    assert!(client.ask("RANDOMKEY").await.ends_with(&name));
+}
+
+#[tokio::test]
 async fn redis_clients_and_native_clients_share_the_same_keys() {
     let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;

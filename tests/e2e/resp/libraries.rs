@@ -74,7 +74,7 @@ async fn the_libraries_of_python_and_node_work() {
 }
 
 async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>) {
-    let nodes = Nodes::start(false, "").await;
+    let nodes = Nodes::start(false, "CACHE_EVICT=0\n").await;
     let mut failures = Vec::new();
     // Run the programs sequentially, because each one flushes the cache.
     for (mut program, node) in programs.into_iter().zip(nodes.cluster.nodes.iter().cycle()) {

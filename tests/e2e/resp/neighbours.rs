@@ -27,20 +27,6 @@ async fn every_kind_of_delete_invalidates_a_running_load(nodes: &Nodes, client: 
     assert_eq!(replies[1], "$5 other", "FLUSHDB has left the other database alone");
 }
 
-async fn only_lock_style_writes_pin_their_key(nodes: &Nodes, client: &mut Resp) {
-    let pinned = async || nodes.at(0).usage().await.unwrap().pinned_bytes;
-    let before = pinned().await;
-    client.expect(&[("SET a v EX 600 GET", "$-1")]).await;
-    let limiter = client.pipeline(&["MULTI", "INCR b", "EXPIRE b 600", "EXEC"]).await;
-    let first = client.pipeline(&["MULTI", "INCR c", "EXPIRE c 600 NX", "EXEC"]).await;
-    assert_eq!([&limiter[3], &first[3]], ["*2 :1 :1"; 2]);
-    assert_eq!(pinned().await, before);
-    client.expect(&[("SET d v NX EX 600 GET", "$-1")]).await;
-    assert!(pinned().await > before);
-    let no_number = client.pipeline(&["MULTI", "INCR a", "EXPIRE a 9000", "EXEC", "TTL a"]).await;
-    assert!(no_number[3].ends_with("out of range :1") && no_number[4].len() == 5, "{no_number:?}");
-}
-
 async fn only_long_replies_exceed_the_limits_of_a_transaction(client: &mut Resp) {
     client.call(["SET", "big", &"x".repeat(500_000)]).await;
     let rewrites = [vec!["MULTI"], vec!["SETRANGE big 0 y"; 100], vec!["EXEC"]].concat();
@@ -60,11 +46,10 @@ async fn a_long_transaction_is_applied_completely(client: &mut Resp) {
 }
 
 #[tokio::test]
-async fn commands_respect_loads_pins_and_transaction_limits() {
+async fn commands_respect_loads_and_transaction_limits() {
     let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     every_kind_of_delete_invalidates_a_running_load(&nodes, &mut client).await;
-    only_lock_style_writes_pin_their_key(&nodes, &mut client).await;
     only_long_replies_exceed_the_limits_of_a_transaction(&mut client).await;
     a_long_transaction_is_applied_completely(&mut client).await;
     assert!(client.ask("XADD s * f v").await.starts_with("-REFUSED"));

@@ -39,11 +39,11 @@ async fn wait_for_reply(nodes: &Nodes, command: &str, reply: &str) {
 async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
     let delete = async |(way, key): (usize, &String)| {
         let del = format!("DEL {key}");
-        let stalls = (0..20).map(|n| format!("SET stalls{n} x"));
+        let stalls = (0..20).map(|n| format!("SET stalls{n}{key} x"));
         match way % 6 {
             0 => send_and_forget(nodes, &stalls.chain([del]).collect::<Vec<_>>()).await,
             1 => {
-                let last = [format!("GET {key}"), del, "EXEC".into()];
+                let last = [del, "EXEC".into()];
                 let all = ["MULTI".to_owned()].into_iter().chain(stalls).chain(last);
                 send_and_forget(nodes, &all.collect::<Vec<_>>()).await;
             }
@@ -71,12 +71,12 @@ async fn no_old_value_stays_after_a_write_has_timed_out() {
     let mut nodes = Nodes::start(false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     let keys = fill_keys(&nodes, "k", 30).await;
-    let pinned: Vec<_> = (0..15).map(|n| format!("pinned{n}")).collect();
-    let adds: Vec<_> = pinned.iter().map(|key| format!("SET {key} 7 NX EX 600")).collect();
+    let locks: Vec<_> = (0..15).map(|n| format!("locks{n}")).collect();
+    let adds: Vec<_> = locks.iter().map(|key| format!("SET {key} 7 NX EX 600")).collect();
     assert_eq!(connect(&nodes, 1).await.pipeline(&adds).await, ["+OK"; 15]);
     nodes.cluster.node(2).kill();
     let sets = keys.iter().map(|key| [format!("SET {key} new")]);
-    let commands: Vec<_> = sets.chain(pinned.iter().map(|key| [format!("DEL {key}")])).collect();
+    let commands: Vec<_> = sets.chain(locks.iter().map(|key| [format!("DEL {key}")])).collect();
     join_all(commands.iter().map(|command| send_and_forget(&nodes, command))).await;
     wait_for_reply(
         &nodes,
@@ -84,7 +84,7 @@ async fn no_old_value_stays_after_a_write_has_timed_out() {
         &format!("*30{}", " $3 new".repeat(30)),
     )
     .await;
-    wait_for_reply(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
+    wait_for_reply(&nodes, &format!("EXISTS {}", locks.join(" ")), ":0").await;
 }
 
 /// A client times out while saving a session, and a concurrent request extends the session's TTL.
@@ -208,6 +208,33 @@ async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight()
     wait_for_reply(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
 }
 
+#[tokio::test]
+async fn an_abandoned_transaction_runs_whole_and_an_abandoned_pop_takes_nothing() {
+    let nodes = Nodes::start(false, "").await;
+    let mut client = connect(&nodes, 0).await;
+    client.pipeline(&["MSET a 100 b 100 token 1", "HSET order state new", "RPUSH jobs 1"]).await;
+    let pipelines: [&[&str]; 5] = [
+        &["RPOP jobs", "SET worked 1"],
+        &["GETDEL token"],
+        &["SET lock me NX EX 600"],
+        &["MULTI", "SET a 90", "SET b 110", "PUBLISH news 1", "EXEC"],
+        &["MULTI", "HSET order state paid", "RPUSH archive order", "EXPIRE order 600", "EXEC"],
+    ];
+    let abandon = async {
+        // The first batch stays unanswered, so the node sends no copy of the others in time.
+        send_and_forget(&nodes, &["SET stalls x".to_owned()]).await;
+        let give_up =
+            async |lines| drop(timeout(SECOND, connect(&nodes, 0).await.pipeline(lines)).await);
+        join_all(pipelines.map(give_up)).await;
+    };
+    without_majority(&nodes, abandon).await;
+    // The node sends its writes in order.
+    while connect(&nodes, 0).await.ask("SET last x").await != "+OK" {}
+    client.expect(&[("MGET a b", "*2 $2 90 $3 110"), ("HGET order state", "$4 paid")]).await;
+    client.expect(&[("EXISTS archive jobs token", ":3"), ("EXISTS lock worked", ":0")]).await;
+    client.expect(&[("PERSIST order", ":1")]).await;
+}
+
 /// Checks that the delete at the end of an abandoned pipeline takes effect, although the node had
 /// not parsed it when the client left.
 async fn check_delete_behind_stalled_write(has_rival: bool) {
@@ -257,12 +284,13 @@ async fn an_abandoned_pipeline_does_not_wait_for_reply_memory() {
     nodes.cluster.nodes[0]
         .wait_until_logged("the memory budget for client replies is exhausted")
         .await;
+    let read = format!("MGET {}", keys[1..11].join(" "));
     // If the transaction timed out waiting for memory, its remaining commands would not run.
-    send_and_forget(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
-    wait_for_reply(&nodes, "GET k0", "$-1").await;
+    send_and_forget(&nodes, &["MULTI", read.as_str(), "SET k0 8", "EXEC"].map(str::to_owned)).await;
+    wait_for_reply(&nodes, "GET k0", "$1 8").await;
 }
 
-async fn check_abandoned_delete_of_pinned_key(is_passed_on: bool) {
+async fn check_abandoned_delete_of_lock(is_passed_on: bool) {
     let mut nodes = Nodes::start(false, "CACHE_LEASE_MS=4000\n").await;
     nodes.make_leader(0).await;
     let other = nodes.start_lock_node().await;
@@ -371,11 +399,11 @@ mod long {
 
     #[tokio::test]
     async fn an_abandoned_delete_completes_when_forwarded_by_another_node() {
-        check_abandoned_delete_of_pinned_key(true).await;
+        check_abandoned_delete_of_lock(true).await;
     }
 
     #[tokio::test]
     async fn an_abandoned_delete_completes_when_queued_behind_a_flush() {
-        check_abandoned_delete_of_pinned_key(false).await;
+        check_abandoned_delete_of_lock(false).await;
     }
 }

@@ -118,7 +118,7 @@ async fn statistics_count_local_reads_and_found_and_missing_keys() {
 
 #[tokio::test]
 async fn writes_that_a_full_cache_refuses_are_counted_as_refused() {
-    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\nCACHE_EVICT=0\n").await;
     nodes.cluster.dsctl(&["cache", "set-policy", "refuse"]).await.expect(0);
     let (mut client, value) = (connect(&nodes, 1).await, "x".repeat(400_000));
     let mut refused = 0;

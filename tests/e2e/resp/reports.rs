@@ -95,39 +95,19 @@ async fn full_disks_are_not_reported_as_maxmemory() {
 }
 
 #[tokio::test]
-async fn the_doctor_names_the_prefixes_of_counters_that_fill_their_share() {
+async fn the_doctor_names_the_databases_and_prefixes_that_fill_the_cache_but_no_key() {
     let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1048576").await;
-    let diagnose =
-        async || nodes.cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.stdout;
     let mut client = connect(&nodes, 0).await;
-    let locks: Vec<_> = (0..300).map(|n| format!("SET lock:{n} 1 NX EX 600")).collect();
-    assert_eq!(client.pipeline(&locks).await, ["+OK"; 300]);
-    assert!(!diagnose().await.contains("DS-WRITE-010"));
-
-    for round in 0.. {
-        assert!(round < 100, "counters are never refused");
-        let commands: Vec<_> = (100 * round..100 * (round + 1))
-            .map(|n| {
-                if n % 4 == 0 {
-                    format!("SETNX seen/{n} 1")
-                } else {
-                    format!("INCR views:page:{n}")
-                }
-            })
-            .collect();
-        if client.pipeline(&commands).await.iter().any(|reply| reply.starts_with("-OOM")) {
-            break;
-        }
+    for name in ["session:hunter2:cart", "session:hunter2:seen"] {
+        assert_eq!(client.call(["RPUSH", name, &"x".repeat(450_000)]).await, ":1");
     }
-    let report = nodes
-        .cluster
-        .wait_until("the prefixes", async || {
-            Some(diagnose().await).filter(|it| it.contains("begin with"))
-        })
-        .await;
-    assert!(report.contains("DS-WRITE-010") && !report.contains("lock:"), "{report}");
-    let place = |prefix: &str| report.find(&format!("begin with \\\"{prefix}\\\"")).unwrap();
-    assert!(place("views:page:") < place("seen/"), "{report}");
+    let names_prefix = async || {
+        let report = nodes.cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await;
+        Some(report.stdout).filter(|it| it.contains("session:"))
+    };
+    let report = nodes.cluster.wait_until("the prefixes", names_prefix).await;
+    assert!(!report.contains("hunter"), "{report}");
+    assert!(report.contains("DS-WRITE-008") && report.contains("in database 0"), "{report}");
 }
 
 #[tokio::test]

@@ -95,29 +95,10 @@ async fn errors_are_those_of_redis(client: &mut Resp) {
     client.expect(&[("GET kept", "$1 1"), ("SELECT 1", "+OK"), ("GET kept", "$1 2")]).await;
 }
 
-async fn only_locks_are_pinned(nodes: &Nodes, client: &mut Resp) {
-    let pinned = async || nodes.at(0).usage().await.unwrap().pinned_bytes;
-    let if_missing = format!("if redis.call('exists', KEYS[1]) == 0 then {CALL} end");
-    let before = pinned().await;
-    assert_eq!(eval(client, &if_missing, "1 hits set hits 1 px 600000").await, "+OK");
-    assert_eq!(eval(client, CALL, "0 set plain token px 600000").await, "+OK");
-    assert_eq!(pinned().await, before);
-    assert_eq!(eval(client, &if_missing, "1 lock set lock token px 600000").await, "+OK");
-    let with_lock = pinned().await;
-    assert!(with_lock > before);
-    let if_owned = format!("if redis.call('get', KEYS[1]) == 'token' then {CALL} end");
-    assert_eq!(eval(client, &if_owned, "1 lock set lock token px 900000").await, "+OK");
-    assert_eq!(pinned().await, with_lock);
-    // Laravel's `Cache::add`, which its scheduler uses as a mutex.
-    assert_eq!(eval(client, &if_missing, "1 added setex added 600 b:1;").await, "+OK");
-    assert!(pinned().await > with_lock);
-}
-
 #[tokio::test]
-async fn scripts_get_the_errors_of_redis_and_pin_their_locks() {
+async fn scripts_get_the_errors_of_redis() {
     let nodes = Nodes::start(false, "").await;
     errors_are_those_of_redis(&mut connect(&nodes, 0).await).await;
-    only_locks_are_pinned(&nodes, &mut connect(&nodes, 1).await).await;
 }
 
 #[tokio::test]

@@ -95,11 +95,27 @@ async fn metrics_are_served_over_tls_and_require_a_token() {
     let reader = Access::of(&[secret(1)], Right::Reader);
     let ca = run_as(&cluster, Some(&reader), &["ca"]).await;
     std::fs::write(&authority, &ca.expect(0).stdout).unwrap();
-    let token = secret(1).token(Right::Reader);
+    let create = ["token", "create", "prometheus", "--role", "monitor", "-o", "name"];
+    let token = Token::parse(cluster.dsctl(&create).await.expect(0).stdout.trim()).unwrap();
     let bearer = format!("Authorization: Bearer {}", token.expose());
-    for Node { metrics, .. } in &cluster.nodes {
-        let page = curl(metrics, "/metrics", &["--cacert", &authority, "-H", &bearer]);
-        assert!(page.contains("\ndsync_build_info"), "{page}");
+    let is_healthy = async || {
+        let mut doctor =
+            dsctl::command(&cluster.endpoints(), &["doctor", "cluster", "health", "-o", "nagios"]);
+        doctor.env("DSCTL_TOKEN", token.expose());
+        let run = dsctl::run_command(doctor).await;
+        println!("{run}");
+        (run.code == 0).then_some(())
+    };
+    cluster.wait_until("a healthy verdict", is_healthy).await;
+    for Node { metrics, listen, .. } in &cluster.nodes {
+        let get = |address, path| curl(address, path, &["--cacert", &authority, "-H", &bearer]);
+        let has_metrics =
+            async || get(metrics, "/metrics").contains("\ndsync_build_info").then_some(());
+        cluster.wait_until("the node to know the token", has_metrics).await;
+        for path in ["/v1/lock/list", "/v1/cache/get/session", "/v1/queue/peek/mails"] {
+            let page = get(listen, path);
+            assert!(page.contains("denied"), "{path}: {page}");
+        }
         let page = curl(metrics, "/metrics", &["--cacert", &authority]);
         assert!(page.contains("a token is required"), "{page}");
         let authorization = format!("Bearer {}", token.expose());

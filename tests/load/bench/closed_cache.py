@@ -196,7 +196,7 @@ def write_new_keys(connection: Connection, numbers: Iterator[int]) -> int:
 
 
 def capacity(programs: Path) -> Figures:
-    with cluster(programs, MAX_MEMORY_BYTES=str(MEMORY_BUDGET)) as nodes, ThreadPoolExecutor(WRITERS) as pool:
+    with cluster(programs, MAX_MEMORY_BYTES=str(MEMORY_BUDGET), CACHE_EVICT="0") as nodes, ThreadPoolExecutor(WRITERS) as pool:
         writers = [nodes.connect(at % 3) for at in range(WRITERS)]
         writers[0].call(("SET", "ready", "1"))
         write = partial(write_new_keys, numbers=itertools.count())

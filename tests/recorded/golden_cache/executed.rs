@@ -75,6 +75,7 @@ fn executed_writes() {
         Task::ClearFence(key()),
         Task::Evict(vec![(key(), 300)]),
         Task::Log(Command::Open),
+        Task::ReturnPops,
     ];
     let refusals = [
         Refusal::Full { used: 300, limit: 400 },
@@ -112,7 +113,7 @@ fn executed_writes() {
     let answer = proposal().answers.complete(vec![CommandResult::Applied(Some(500))]).remove(0);
     let Some(CommandResult::Executed(done)) = answer else { panic!("{answer:?}") };
     let text = [
-        golden(&tasks, variants!(Task: Write Claim RenewLoad ClearFence Evict Log)),
+        golden(&tasks, variants!(Task: Write Claim RenewLoad ClearFence Evict Log ReturnPops)),
         golden(&writes(), variants!(Write: Change Transaction Remove)),
         golden(
             &results(),

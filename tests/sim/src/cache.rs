@@ -217,7 +217,8 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let lease_ms = if setup.seed % 4 == 2 { setup.lease_ms } else { setup.lease_ms.min(500) };
     let mut cache = CacheConfig { lease_ms, ..CacheConfig::default() };
     if setup.mix.evicts {
-        cache.memory_bytes = FEW_KEYS;
+        cache.memory_bytes = Some(FEW_KEYS);
+        cache.evict.prefixes.insert("key".to_owned());
     }
     let told = NodeSettings { role: Some(Role::Cache), cache };
     let founding = if let Faults::Members(founding) = setup.faults { Some(founding) } else { None };

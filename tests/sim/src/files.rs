@@ -13,7 +13,7 @@ use super::members::{FOUNDERS, Founding, GATEWAY, STRAY};
 const PORT: u16 = 7_000;
 
 /// The settings that all nodes share.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct NodeSettings {
     /// The role of the nodes. `None` means all roles, with `JOIN`.
     pub(super) role: Option<Role>,
@@ -148,7 +148,7 @@ impl Files {
             metrics_addr: None,
             security: Security::default(),
             limits: LimitsConfig::default(),
-            cache: self.told.cache,
+            cache: self.told.cache.clone(),
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use dsync_core::config::{CacheConfig, NodeConfig};
-use dsync_core::limits::memory::Share;
+use dsync_core::config::NodeConfig;
+use dsync_core::limits::memory::{CacheLimits, Usage, state_limit};
 use dsync_core::problem::{Explanation, Fix};
 use dsync_core::protocol::name::Name;
 use tokio_util::sync::CancellationToken;
@@ -17,14 +17,20 @@ use crate::roles::cache::{BackingState, CacheRole, Parts, Source, noop};
 use crate::roles::proposer::COMMAND_MAX;
 use crate::telemetry::Telemetry;
 
-/// Returns the cache settings, reduced if necessary to fit into the memory budget of the process.
-fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
-    let cache = Share::for_role(config).cache;
-    if cache.memory_bytes != config.cache.memory_bytes {
-        let bytes = cache.memory_bytes;
+/// Returns the limit of all keys at this node, and logs the settings that may surprise.
+fn key_limit(config: &NodeConfig) -> u64 {
+    let own = Usage::new(0, state_limit(config).unwrap_or(u64::MAX), std::iter::empty());
+    let bytes = own.cache_key_limit(CacheLimits::of(config).all);
+    if config.cache.memory_bytes.is_some_and(|configured| configured != bytes) {
         tracing::info!("reduced CACHE_MEMORY_BYTES to {bytes} to fit into MAX_MEMORY_BYTES");
     }
-    cache
+    if !config.cache.evict.is_empty() {
+        let places = &config.cache.evict;
+        tracing::info!(
+            "CACHE_EVICT lets every key be evicted in the databases and prefixes {places}"
+        );
+    }
+    bytes
 }
 
 /// Stops a new node that had found its peers through Redis. This happens before the node founds a
@@ -56,25 +62,26 @@ pub(super) async fn start(
     if let Some(source) = &source {
         Box::pin(refuse_to_split_cache(source, &config, host)).await?;
     }
-    let cache = cache_config_within_budget(&config);
-    let budget = config.cache.memory_bytes;
+    let (limits, lease_ms) = (CacheLimits::of(&config), config.cache.lease_ms);
+    let noop = noop(key_limit(&config));
+    let machine = BackingState::with_places(config.cache.evict.clone());
     let ground = RaftBase::open(config, telemetry, host)?;
     let incarnation = ground.identity.lock().incarnation();
-    let noop = noop(cache.memory_bytes);
-    let replicated = Replicated { machine: BackingState::new(), command_max: COMMAND_MAX, noop };
+    let replicated = Replicated { machine, command_max: COMMAND_MAX, noop };
     let role = |to_leader, _: &NodeConfig| {
         let parts = Parts {
             node,
             incarnation,
             to_leader,
             net: Arc::clone(&host.net),
-            budget,
+            limits,
+            lease_ms,
             metrics: Arc::clone(&telemetry.metrics),
             seed: host.seed,
             stop: stop.child_token(),
             source,
         };
-        RunningRole::Cache(CacheRole::start(parts, cache))
+        RunningRole::Cache(CacheRole::start(parts))
     };
     ground.start(replicated, host, stop, role).await
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dsync::api::Setting;
 use dsync::net::Net;
 use dsync_core::config::{NodeConfig, Store};
-use dsync_core::limits::memory::Share;
+use dsync_core::limits::memory::state_limit;
 use dsync_core::node::Role;
 use dsync_core::problem::Explanation;
 use dsync_core::protocol::name::Name;
@@ -234,7 +234,7 @@ impl RaftBase {
             self;
         let Replicated { machine, command_max, noop } = replicated;
         let count_from = config.count_from;
-        let memory_bytes = Share::for_role(&config).state;
+        let memory_bytes = state_limit(&config);
         let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
         options.awaits_followers = config.role == Role::Cache;
         let raft_id = transport.raft_id();

@@ -11,7 +11,6 @@ use dsync::api::{
     LockRequest, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
-use dsync_core::cache::stream::{Refusal, WriteResult};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::Served;
@@ -189,14 +188,7 @@ impl Confined for CacheRequest {
     }
 
     /// Redacts only the per-key errors, because no key refers to another key.
-    fn redact(reply: &mut CacheReply, limited: &Limited<'_>) {
-        if let CacheReply::Ran(results) = reply {
-            for result in results {
-                if let WriteResult::Refused(Refusal::ExemptFull(collection)) = result {
-                    collection.take_if(|key| !limited.can_access(key));
-                }
-            }
-        }
+    fn redact(reply: &mut CacheReply, _: &Limited<'_>) {
         let CacheReply::Done(results) = reply else { return };
         for fault in results.iter_mut().filter_map(|result| result.as_mut().err()) {
             *fault = redaction::redact_fault(fault.clone().into()).into();

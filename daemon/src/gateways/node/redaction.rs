@@ -5,7 +5,6 @@
 
 use dsync::api::{AdminReply, Explained, LockReply, QueueReply};
 use dsync_core::Code;
-use dsync_core::cache::exempt;
 use dsync_core::config::Key;
 use dsync_core::limits::memory::MEMORY_IS_FULL;
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
@@ -178,10 +177,6 @@ pub(in crate::gateways) fn redact_fault(fault: CausedFault) -> CausedFault {
         // The details name the largest queue, which may belong to another application.
         let message = format!("{MEMORY_IS_FULL}; {ASK_WITHOUT_PREFIX}");
         return CausedFault { message, hint: None, ..fault };
-    }
-    if fault.message.starts_with(exempt::DATABASE_IS_FULL) {
-        // The message names a collection, which may belong to another application.
-        return CausedFault { message: exempt::full_message(None), ..fault };
     }
     let may_name_redis =
         matches!(fault.cause(), Some(Cause::Redis(_) | Cause::PartlyInvalidated { .. }));

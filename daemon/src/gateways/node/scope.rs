@@ -87,7 +87,13 @@ pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
             Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Key(request) => key_request_scope(request),
+        CacheRequest::Census(places) if places.databases.is_empty() => {
+            NameScope::Names(places.prefixes.iter().map(String::as_str).collect())
+        }
         CacheRequest::SetPolicy(_)
+        | CacheRequest::Places
+        | CacheRequest::Declare(_)
+        | CacheRequest::Census(_)
         | CacheRequest::SkipImport
         | CacheRequest::LastingPrefixes
         | CacheRequest::ExemptingCollections => NameScope::All(""),

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
 use dsync_core::resp::blocking::{BlockingPop, KEYS_MAX};
 use dsync_core::resp::reply::Failure;
@@ -81,6 +82,7 @@ async fn run(session: &Session, pop: BlockingPop) -> Result<Popped, Failure> {
             "'{name}' needs a node with the cache role: connect to one of {addresses}"
         )));
     };
+    session.is_worker.store(true, Ordering::Relaxed);
     let rights = session.new_transaction([].into(), Vec::new()).rights;
-    pops.run(pop, rights, &session.state.stop).await
+    pops.run(pop, rights, &session.pipeline, &session.state.stop).await
 }

@@ -1,6 +1,7 @@
 //! Sends commands to the cache, which [executes them in order](dsync_core::cache::stream).
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use dsync::api::{CacheReply, KeyRequest};
 use dsync_core::access::Right;
@@ -49,12 +50,13 @@ impl Store<'_> {
         let mut down = None::<Failure>;
         while !rest.is_empty() {
             let count = grouping.next_request_len(&rest);
-            let removes = || rest.iter().take(count).any(Transaction::removes_value);
             let first = answers.len();
             match &down {
                 // Hand these commands to the cache anyway: an earlier write may still take effect,
                 // and they may set its time to live.
-                Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
+                Some(failure)
+                    if matches!(failure, Failure::Unknown(_)) || self.caller.is_gone() =>
+                {
                     self.caller = Caller::Gone;
                     self.run_next_group(&mut rest, count, &mut answers).await;
                 }
@@ -108,7 +110,10 @@ impl Store<'_> {
     /// Converts a transaction's result, and counts its hits and misses.
     pub(super) fn answer_for(self, transaction: &Transaction, result: WriteResult) -> Answer {
         match result {
-            WriteResult::Replies(replies) => {
+            WriteResult::Replies(mut replies) => {
+                if transaction.finish_replies(&mut replies) {
+                    self.is_worker.store(true, Ordering::Relaxed);
+                }
                 transaction
                     .calls
                     .iter()

@@ -1,6 +1,7 @@
 //! Runs the commands and transactions of a pipeline together, so that they share log entries.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use dsync_core::access::Right;
 use dsync_core::cache::stream::{Rights, Transaction, Watch};
@@ -24,7 +25,7 @@ pub(super) enum Work {
     Parts(Vec<Call>, Backlog),
     /// `EXEC`: all commands, the calls of those on keys, and the watched keys.
     Exec(Vec<Queued>, Vec<Call>, Vec<Watch>, Backlog),
-    /// A write that is too large: its error, and the calls that evict the values that it outdates
+    /// A write that is too large: its error, and the calls that evict the cached values that it outdates
     /// unless a watched key has changed.
     Refused(Reply, Vec<Call>, Vec<Watch>, Backlog),
 }
@@ -93,11 +94,9 @@ impl Session {
             admin.access.audit(&format!("{name} in a transaction on database {}", call.db()));
             may_flush = true;
         }
-        Transaction {
-            calls,
-            watched,
-            rights: Rights { prefixes: self.prefixes.clone(), may_flush },
-        }
+        let rights = Rights { prefixes: self.prefixes.clone(), may_flush };
+        let transaction = Transaction { calls, watched, rights };
+        if self.is_worker.load(Ordering::Relaxed) { transaction.of_worker() } else { transaction }
     }
 
     /// Runs a command that only reads on this node's replica, if that is possible without a request.

@@ -1,9 +1,11 @@
 //! The state of one Redis client: its identity, transaction and subscriptions.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use dsync_core::Code;
 use dsync_core::access::Right;
+use dsync_core::cache::stream::PipelineId;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::resp::client::{Client, ClientCommand, Credentials, Filter};
 use dsync_core::resp::info::{self, About};
@@ -50,6 +52,10 @@ pub(super) struct Session {
     /// becomes invalid.
     caller: watch::Sender<Option<ScopedClient>>,
     pub(super) gone: CancellationToken,
+    /// Tells the cache which requests are of this connection.
+    pub(super) pipeline: Arc<PipelineId>,
+    /// Whether the connection has popped, and so may use the room that a full cache keeps for workers.
+    pub(super) is_worker: AtomicBool,
     /// A cache version that was observed while the client was still connected.
     known_version: u64,
     /// Whether a write of the last commands has an unknown outcome, and is being finished as a late
@@ -79,6 +85,8 @@ impl Session {
             prefixes: None,
             caller,
             gone,
+            pipeline: Arc::new(rand::random()),
+            is_worker: AtomicBool::new(false),
             known_version: 0,
             has_late_write: false,
             sentinel: Sentinel::default(),
@@ -151,7 +159,8 @@ impl Session {
         if self.multi.is_open() || self.is_subscribed_in_resp2() {
             return None;
         }
-        let node = self.node.as_ref()?;
+        let node =
+            self.node.as_ref().filter(|it| it.access.caller().admission.right >= Right::Reader)?;
         // The replica answers misses too, so this must be exactly the key that a write would use.
         let mut buffer = String::new();
         let name = plain_cache_key(self.client.db, key, &mut buffer)?;
@@ -296,6 +305,8 @@ impl Session {
             common,
             reply_memory: &self.reply_memory,
             caller: Caller::Waits(&self.gone),
+            pipeline: *self.pipeline,
+            is_worker: &self.is_worker,
             known_version: self.known_version,
         })
     }
@@ -459,7 +470,12 @@ impl Session {
             return Ok(info::role());
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
-        let cache = store.statistics_if_wanted(info::needs_usage(&sections)).await;
+        let mut cache = store.statistics_if_wanted(info::needs_usage(&sections)).await;
+        if let (Some(cache), Some(own)) = (&mut cache, &self.prefixes)
+            && info::counts_keys(&sections)
+        {
+            cache.databases = store.count_keys(own).await;
+        }
         let me = &self.state.node;
         let counted = self.state.counters.read();
         let about = About {

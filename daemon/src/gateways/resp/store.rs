@@ -1,16 +1,19 @@
 //! A client's handle to the cache: sends its requests, and reserves memory for its replies.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, RequestHeader, ViewMember};
-use dsync_core::cache::statistics::Statistics;
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader, ViewMember};
+use dsync_core::cache::places::Places;
+use dsync_core::cache::statistics::{KeyCounts, Statistics};
+use dsync_core::cache::stream::PipelineId;
 use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::common::Common;
-use crate::gateways::node::ScopedClient;
+use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 use crate::roles::cache::CacheState;
 
@@ -67,6 +70,8 @@ pub(super) struct Store<'a> {
     /// The memory reserved for the replies produced so far.
     pub(super) reply_memory: &'a Share,
     pub(super) caller: Caller<'a>,
+    pub(super) pipeline: PipelineId,
+    pub(super) is_worker: &'a AtomicBool,
     /// A cache version that was observed while the client was still connected.
     pub(super) known_version: u64,
 }
@@ -108,8 +113,12 @@ impl Store<'_> {
         if self.node.access.local_cache().state().is_some_and(|state| state.is_importing) {
             self.local_cache_state()?;
         }
-        let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
-        let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
+        let request = request.into();
+        // Commands are never retried, so their id is free to name their connection.
+        let runs_commands = matches!(request, CacheRequest::Key(KeyRequest::Run { .. }));
+        let request_id = if runs_commands { self.pipeline } else { rand::random() };
+        let head = RequestHeader { request_id, ..RequestHeader::default() };
+        let asking = std::pin::pin!(self.node.ask(request, &head, Instant::now() + within));
         Ok(self.caller.wait_for(asking).await??.reply)
     }
 
@@ -126,6 +135,17 @@ impl Store<'_> {
         let mut latest = self.common.statistics.lock();
         *latest = current.or_else(|| latest.take());
         latest.clone()
+    }
+
+    /// Returns the number of keys with these prefixes in each database, or nothing if that fails.
+    pub(super) async fn count_keys(self, prefixes: &[String]) -> Vec<KeyCounts> {
+        let places = Places { prefixes: prefixes.iter().cloned().collect(), ..Places::default() };
+        let reply = self.send_cache_request(CacheRequest::Census(places), ANSWER_TIMEOUT).await;
+        if let Ok(CacheReply::Census(census)) = reply {
+            census.databases.to_vec()
+        } else {
+            Vec::new()
+        }
     }
 
     async fn fetch_statistics(self) -> Option<Statistics> {

@@ -60,7 +60,7 @@ enum State {
     Open,
     /// A command was invalid.
     Failed,
-    /// The transaction is too large, for this reason. `calls` evicts the values that it would have
+    /// The transaction is too large, for this reason. `calls` evicts the cached values that it would have
     /// replaced or removed, as far as memory allows.
     TooLarge(Reply),
 }

@@ -15,11 +15,10 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult, Task};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOW_PERCENT, Policy, Usage, choose_sample_ranges, victims,
+    Candidate, FULL_OF_DATA, HIGH_PERCENT, LOW_PERCENT, Policy, Usage, choose_sample_ranges,
+    victims,
 };
-use dsync_core::cache::exempt;
 use dsync_core::cache::op::Key;
-use dsync_core::cache::pins::LOCK_BYTES_MAX;
 use dsync_core::cache::uses::hash_of;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
@@ -57,8 +56,8 @@ type Waiter = (u64, oneshot::Sender<Result<(), CausedFault>>);
 #[derive(Debug)]
 pub(crate) struct Evictor {
     backing: RaftBacking,
-    /// The configured size of the cache.
-    budget: u64,
+    /// The number of written bytes after which the usage is checked.
+    check_bytes: u64,
     seed: u64,
     pub(crate) uses: UseCounts,
     waiters: Mutex<Vec<Waiter>>,
@@ -74,15 +73,10 @@ pub(crate) struct Evictor {
 
 impl Evictor {
     /// Starts the task that keeps the store below its limit, until `stop` is cancelled.
-    pub(crate) fn start(
-        backing: RaftBacking,
-        budget: u64,
-        seed: u64,
-        stop: &CancellationToken,
-    ) -> Arc<Self> {
+    pub(crate) fn start(backing: RaftBacking, seed: u64, stop: &CancellationToken) -> Arc<Self> {
         let evictor = Arc::new(Self {
+            check_bytes: backing.cached_limit() / 100,
             backing,
-            budget,
             seed,
             uses: UseCounts::new(seed),
             waiters: Mutex::default(),
@@ -112,7 +106,7 @@ impl Evictor {
         };
         *self.usage.lock() = Some(usage);
         if usage.policy == Policy::Evict {
-            self.uses.ensure_capacity(usage.size.keys);
+            self.uses.ensure_capacity(usage.evictable);
         }
         Ok(usage)
     }
@@ -121,7 +115,7 @@ impl Evictor {
     /// limit.
     pub(crate) fn record_write_size(&self, key: &Key, value_bytes: usize) {
         let bytes = u64::try_from(key.as_str().len() + value_bytes).unwrap_or(0) + OVERHEAD;
-        if self.written.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.budget / 100 {
+        if self.written.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.check_bytes {
             self.written.store(0, Ordering::Relaxed);
             self.wanted.notify_one();
         }
@@ -168,6 +162,7 @@ impl Evictor {
                 sleep(PAUSE_MAX).await;
                 continue;
             };
+            let usage = usage.with_cached_limit(self.backing.cached_limit());
             let needed = self.answer_waiters(Some(&usage));
             let is_stuck = evicted.replace(usage.evicted) == Some(usage.evicted);
             if needed == 0 && (is_stuck || usage.above(mark) == 0) {
@@ -197,7 +192,7 @@ impl Evictor {
         let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
         let victims = victims(counted, bytes);
         let freed = victims.iter().map(|one| one.bytes).sum();
-        let own = usage.size.limit.saturating_sub(usage.exempt_bytes) / nodes;
+        let own = usage.size.limit.saturating_sub(usage.kept_bytes()) / nodes;
         self.turnover.lock().record_eviction(self.backing.now_ms(), &reads, freed, own);
         let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
         // The next usage check shows whether the eviction has succeeded.
@@ -213,7 +208,7 @@ impl Evictor {
                 if usage.policy != Policy::Evict || usage.has_room(bytes) {
                     return Some(Ok(()));
                 }
-                (!usage.can_have_room(bytes)).then(|| Err(no_room_error(usage, bytes)))
+                (!usage.can_have_room(bytes)).then(|| Err(no_room_error(usage)))
             });
             match answer {
                 Some(answer) => drop(to.send(answer)),
@@ -262,73 +257,9 @@ impl Evictor {
     }
 }
 
-/// Returns the error for a write of `bytes` that no eviction can make room for.
-pub(crate) fn no_room_error(usage: &Usage, bytes: u64) -> CausedFault {
-    let limit = usage.size.limit;
-    let pinned = usage.pinned_bytes;
-    if bytes > limit {
-        let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");
-        let fault = CausedFault::new(Code::LimitReached, text)
-            .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
-        return CausedFault { retryable: true, ..fault };
-    }
-    if usage.exempt_bytes > 0 {
-        let text = format!(
-            "the cache is full: {} of {limit} bytes cannot be evicted, because their Redis database \
-             holds a collection without a time to live, and {pinned} are used by locks, counters and \
-             fencing tokens",
-            usage.exempt_bytes
-        );
-        return exempt_keys_error(text);
-    }
-    if usage.is_near_lasting_limit() {
-        let text = format!(
-            "the cache is full: {pinned} of {limit} bytes cannot be evicted, of which counters and NX \
-             keys without a time to live use {}",
-            usage.lasting_bytes
-        );
-        let hint = "give such keys a time to live, delete some, or raise CACHE_MEMORY_BYTES on all \
-                    cache nodes";
-        let fault = CausedFault::new(Code::LimitReached, text).hint(hint);
-        return CausedFault { retryable: true, ..fault };
-    }
-    pinned_keys_error(&format!(
-        "the cache is full: {pinned} of {limit} bytes are used by lock-like keys (small values set with NX) and fencing tokens"
-    ))
-}
-
-/// Returns the error for a write that would make the exempt databases exceed their share.
-pub(crate) fn exempt_limit_error(collection: Option<&Key>) -> CausedFault {
-    exempt_keys_error(exempt::full_message(collection))
-}
-
-fn exempt_keys_error(text: String) -> CausedFault {
-    let hint = "drain the queues, keep cached values in another Redis database than queues, or \
-                raise CACHE_MEMORY_BYTES on all cache nodes";
-    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(hint) }
-}
-
-/// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
-pub(crate) fn pinned_limit_error() -> CausedFault {
-    pinned_keys_error(
-        "cannot store another lock or fencing token: lock-like keys (small values set with NX) and fencing tokens use at least half of the cache",
-    )
-}
-
-/// Returns the error for a new counter or lock without a time to live beyond their share.
-pub(crate) fn lasting_limit_error() -> CausedFault {
-    let text = "cannot store another counter or NX key without a time to live: such keys are never \
-                evicted, and have used up their share of the cache";
-    CausedFault::new(Code::LimitReached, text)
-        .hint("give them a time to live or delete some; `dsctl doctor cluster health` names their prefixes")
-}
-
-fn pinned_keys_error(summary: &str) -> CausedFault {
-    let text = format!("{summary}; they are pinned and cannot be evicted until they expire");
-    let hint = format!(
-        "raise CACHE_MEMORY_BYTES, or use fewer locks and fences: values of at most \
-         {LOCK_BYTES_MAX} bytes that were set with NX are pinned until they expire, and fences are \
-         kept for an hour after their key is gone"
-    );
-    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(hint) }
+/// Returns the error for a write that no eviction can make room for.
+pub(crate) fn no_room_error(usage: &Usage) -> CausedFault {
+    let (data, limit) = (usage.kept_bytes(), usage.size.limit);
+    let text = format!("the cache has no room for this write: data takes {data} of {limit} bytes");
+    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(FULL_OF_DATA) }
 }

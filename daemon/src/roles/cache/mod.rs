@@ -29,7 +29,7 @@ use dsync_core::Code;
 use dsync_core::cache::op::Bytes;
 use dsync_core::cache::statistics::Statistics;
 use dsync_core::cache::stream::{Transaction, WriteResult};
-use dsync_core::config::CacheConfig;
+use dsync_core::limits::memory::CacheLimits;
 use dsync_core::node::ClusterId;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
@@ -87,8 +87,10 @@ pub struct Parts {
     pub to_leader: LeaderClient<BackingState>,
     /// The network, which also provides the clock.
     pub net: Net,
-    /// The limit on the size of all keys while this node is the leader.
-    pub budget: u64,
+    /// The limits of the cache while this node is the leader.
+    pub limits: CacheLimits,
+    /// The length of the node's read leases.
+    pub lease_ms: u64,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// A random seed, so that clients cannot choose keys whose hashes collide.
@@ -101,22 +103,27 @@ pub struct Parts {
 
 impl CacheRole {
     /// Starts the role. It serves once the leader has opened the store.
-    pub fn start(parts: Parts, config: CacheConfig) -> Self {
-        let Parts { node, incarnation, to_leader, net, budget, metrics, seed, stop, source } =
-            parts;
+    pub fn start(parts: Parts) -> Self {
+        let Parts {
+            node,
+            incarnation,
+            to_leader,
+            net,
+            limits,
+            lease_ms,
+            metrics,
+            seed,
+            stop,
+            source,
+        } = parts;
         let peers = Peers::new(net, &node, to_leader.engine().transport().watch_cluster());
-        let backing = RaftBacking::start(to_leader, peers, budget, metrics);
+        let backing = RaftBacking::start(to_leader, peers, limits, metrics);
         let opening = Box::pin(opening::open_store(backing.clone(), source.is_some()));
         spawn(stop.clone().run_until_cancelled_owned(opening));
         let importer = Importer::start(backing.clone(), source, &stop);
-        let evictor = Evictor::start(backing.clone(), config.memory_bytes, seed, &stop);
-        let replica = Replica::start(
-            backing.clone(),
-            Arc::clone(&evictor),
-            incarnation,
-            config.lease_ms,
-            &stop,
-        );
+        let evictor = Evictor::start(backing.clone(), seed, &stop);
+        let replica =
+            Replica::start(backing.clone(), Arc::clone(&evictor), incarnation, lease_ms, &stop);
         Self(Arc::new(Cache::new(node, backing, replica, evictor, importer, stop)))
     }
 

@@ -18,6 +18,8 @@ pub use tokens::{
 /// The permission level of a client. Each right includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Right {
+    /// Read metrics and the health of nodes, but no data.
+    Monitor,
     /// Read state, lists and values.
     Reader,
     /// Take locks, push and pop jobs, change cached keys.
@@ -28,11 +30,12 @@ pub enum Right {
 
 impl Right {
     /// All rights, the lowest first.
-    pub const ALL: [Self; 3] = [Self::Reader, Self::Writer, Self::Admin];
+    pub const ALL: [Self; 4] = [Self::Monitor, Self::Reader, Self::Writer, Self::Admin];
 
     /// Returns the name used in arguments, files and messages.
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Monitor => "monitor",
             Self::Reader => "reader",
             Self::Writer => "writer",
             Self::Admin => "admin",

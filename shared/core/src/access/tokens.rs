@@ -3,7 +3,7 @@
 //! ```text
 //! # right  name       sha-256 of the token, hexadecimal   ends (s since 1970)
 //! writer   ci         9f86d081884c7d65…                   1830297600
-//! reader   prometheus 60303ae22b998861…                   never
+//! monitor  prometheus 60303ae22b998861…                   never
 //! ```
 //! Tokens that are limited to name prefixes are stored in a second file ([`scoped_tokens_file`]).
 //! The last field lists the prefixes:
@@ -196,7 +196,8 @@ impl Entry {
             return Err("one of the prefixes is empty".to_owned());
         }
         // The wrong word may be a token, so no message may contain it.
-        let right = Right::parse(right).ok_or("the first word is not reader, writer or admin")?;
+        let right =
+            Right::parse(right).ok_or("the first word is not monitor, reader, writer or admin")?;
         check_name(name)?;
         let hash = parse_hex_hash(hash).ok_or("the hash is not 64 hexadecimal digits")?;
         let ends_s =

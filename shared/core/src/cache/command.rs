@@ -12,6 +12,7 @@ use super::executor::Read;
 use super::import;
 use super::item::{Held, Item};
 use super::op::{Key, Outcome, Tag, Value};
+use super::places::Places;
 use super::readers::{Report, ReportReply};
 use super::removal::Scope;
 use super::stream::{BatchResult, SenderId, Transaction, WriteBatch};
@@ -73,6 +74,8 @@ pub enum Command {
     Effects(Piece),
     /// Executes a step of the [import from Redis](import).
     Import(import::Step),
+    /// Sets the policy to evict, and replaces the declared places. Since format 8.
+    Declare(Places),
 }
 
 /// A change that a node asks the leader for. The [executor](super::executor) turns it into a log
@@ -105,6 +108,8 @@ pub enum Task {
     Evict(Vec<(Key, u64)>),
     /// Logs a command as it is.
     Log(Command),
+    /// Returns the elements of overdue [pops](super::pops). The leader adds this by itself.
+    ReturnPops,
 }
 
 impl Task {

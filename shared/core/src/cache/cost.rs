@@ -3,7 +3,7 @@
 //!
 //! Old logs replay by these figures, so those of strings must not change.
 
-use super::op::{Key, Value};
+use super::op::{Bytes, Key, Value};
 use crate::limits::memory::{SHARED, allocation_size};
 
 /// The maximum length of a number. Shorter values count as this long, so that an increment never
@@ -30,6 +30,11 @@ pub fn key_bytes(key: &Key) -> u64 {
 pub fn value_bytes(value: &Value) -> u64 {
     let tags = value.tags.iter().map(|tag| TAG + allocation_size(SHARED + tag.as_str().len()));
     allocation_size(SHARED + value.bytes.as_slice().len().max(NUMBER)) + tags.sum::<u64>()
+}
+
+/// Returns the memory used by the whole name of a shortened key.
+pub(super) fn name_bytes(name: &Bytes) -> u64 {
+    allocation_size(2 * SHARED) + allocation_size(SHARED + name.as_slice().len())
 }
 
 /// Returns the total memory used by a key in the store.

@@ -43,8 +43,7 @@ pub enum EditKind {
         /// How long the value is kept after it has expired, for readers who wait for the next load.
         stale_ms: u64,
     },
-    /// Sets the value. Unlike `Set`, the condition `Absent` does not pin the key (protect it from
-    /// eviction as a lock), because here the condition only validates an earlier read.
+    /// Sets the value like `Set`. Only old logs contain this.
     Store(Value),
     /// Deletes the key unless it was created or overwritten after version `up_to`, which makes the
     /// edit safe to delay or repeat. Since format 4.
@@ -54,8 +53,7 @@ pub enum EditKind {
         /// the old value, so it does not protect the key.
         #[doc(hidden)]
         up_to: u64,
-        /// If true, deletes the key only if the policy is `evict` and the key has no fence. Format
-        /// 4 also keeps a pinned key.
+        /// If true, deletes the key only if it may be evicted.
         #[doc(hidden)]
         if_evictable: bool,
     },

@@ -11,6 +11,7 @@ use super::collection::{Change, Collection};
 use super::command::WriteId;
 use super::marks::Mark;
 use super::op::{Bytes, Key, Outcome, VALUE_MAX, Value};
+use super::pops::Pop;
 use super::records::{LastWrite, Record, Traits};
 use super::removal::Removal;
 use super::scripts::SourceChange;
@@ -90,6 +91,16 @@ pub(super) enum Effect {
     Publish(Message),
     /// Keeps or drops the sources of scripts.
     Script(SourceChange),
+    /// Gives a shortened key that has just been written its whole name. Since format 8.
+    Name {
+        key: Key,
+        name: Arc<Bytes>,
+    },
+    /// Records or ends a provisional pop. Since format 8.
+    Pop {
+        id: u64,
+        pop: Option<Pop>,
+    },
 }
 
 /// The new content of a key.
@@ -111,7 +122,7 @@ pub(crate) enum Content {
 /// Why a key is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Cause {
-    /// A client has deleted it, with this request if it has an id.
+    /// A client has deleted it, with this request if it has an id. The key may have been missing.
     Deleted(Option<LastWrite>),
     Expired,
     Evicted,
@@ -130,7 +141,7 @@ pub(super) struct Stamp {
     pub(super) value_at: u64,
     pub(super) accepted_ms: u64,
     pub(super) sender: RaftId,
-    pub(super) is_counter: bool,
+    pub(super) is_marked: bool,
     pub(super) traits: Traits,
 }
 
@@ -187,7 +198,8 @@ impl Content {
 }
 
 impl Stamp {
-    pub(super) const fn apply(&self, record: &mut Record) {
+    pub(super) fn apply(&self, record: &mut Record) {
+        record.name = None;
         record.version = self.version;
         record.until = self.until;
         record.is_moment = self.is_moment;
@@ -196,6 +208,6 @@ impl Stamp {
         record.value_at = self.value_at;
         record.accepted_ms = self.accepted_ms;
         record.sender = self.sender;
-        record.is_counter = self.is_counter;
+        record.is_marked = self.is_marked;
     }
 }

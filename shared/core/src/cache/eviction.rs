@@ -1,6 +1,10 @@
 //! Chooses the keys to evict from a full backing store. The stores only provide samples and delete
 //! the chosen keys.
 //!
+//! A key is *data* unless somebody has said that it is a *cached value*: its writer, by a plain set
+//! or a load in dsync's own protocols, or the operator, for a whole [place](super::places). Only
+//! cached values are evicted, and they give way to all other writes.
+//!
 //! A store keeps its evictable keys in the order of their last change. Once it reaches
 //! [`HIGH_PERCENT`] of its limit, a node samples some of them, asks all nodes how often each was
 //! used, and evicts the least valuable ones until the store is at [`LOW_PERCENT`]. The youngest
@@ -9,8 +13,6 @@
 //! Half of a sample comes from the keys that have just left the youngest tenth, because most keys
 //! that are never read again are there. A scan therefore does not displace the keys that are in
 //! use, as in W-TinyLFU.
-//!
-//! [Pinned](super::pins) keys are never evicted.
 
 use std::fmt;
 
@@ -18,8 +20,10 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Size;
 use super::op::Key;
-use crate::resp::keys::DATABASES;
 
+/// The percentage of the limit up to which data can be set, or pushed onto lists. The rest is kept
+/// for workers, who record their jobs in hashes and sorted sets while they drain a full cache.
+pub const DATA_PERCENT: u64 = 95;
 /// The percentage of the limit at which eviction begins.
 pub const HIGH_PERCENT: u64 = 95;
 /// The percentage of the limit at which eviction stops.
@@ -44,7 +48,7 @@ pub enum Policy {
     /// use.
     #[default]
     Legacy,
-    /// Evicts the least used keys.
+    /// Evicts the least used cached values.
     Evict,
     /// Refuses writes.
     Refuse,
@@ -73,17 +77,16 @@ pub struct Usage {
     pub size: Size,
     /// The memory used by keys, fences and loads. Differs from `size` only with [`Policy::Legacy`].
     pub counted_bytes: u64,
-    /// The part of `counted_bytes` that cannot be evicted: keys that clients may be using as locks,
-    /// fencing tokens, and loads in progress.
-    pub pinned_bytes: u64,
-    /// The part of `pinned_bytes` that counters and locks without a time to live use.
-    pub lasting_bytes: u64,
-    /// The memory used by the other keys that cannot be evicted, because their Redis database holds
-    /// a collection without a time to live.
-    pub exempt_bytes: u64,
-    /// Those databases, as a bit for each.
+    /// The part of `counted_bytes` that fencing tokens and loads in progress use.
+    pub mark_bytes: u64,
+    /// Keeps the encoding of format 7.
     #[doc(hidden)]
-    pub exempt_databases: u16,
+    pub unused: u64,
+    /// The part of `counted_bytes` that the keys use which are never evicted.
+    pub data_bytes: u64,
+    /// A bit for each Redis database that is not declared to hold only cached values.
+    #[doc(hidden)]
+    pub undeclared_databases: u16,
     /// Number of keys that can be evicted.
     pub evictable: u64,
     /// Number of keys that were evicted so far.
@@ -92,36 +95,27 @@ pub struct Usage {
 
 impl Usage {
     /// Returns the memory used by all that cannot be evicted.
-    #[doc(hidden)]
     pub const fn kept_bytes(&self) -> u64 {
-        self.pinned_bytes.saturating_add(self.exempt_bytes)
+        self.mark_bytes.saturating_add(self.data_bytes)
+    }
+
+    /// Returns the memory used by cached values, which the policy `Evict` may evict.
+    pub const fn cached_bytes(&self) -> u64 {
+        self.counted_bytes.saturating_sub(self.kept_bytes())
+    }
+
+    /// Returns the usage with the limit at which cached values are evicted, if they may take at most
+    /// `cached_limit`.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_cached_limit(self, cached_limit: u64) -> Self {
+        let limit = self.size.limit.min(self.kept_bytes().saturating_add(cached_limit));
+        Self { size: Size { limit, ..self.size }, ..self }
     }
 
     /// Returns the percentage of the limit that is in use, or `None` if there is no limit.
     pub fn percent(&self) -> Option<u64> {
         self.size.bytes.saturating_mul(100).checked_div(self.size.limit)
-    }
-
-    /// Returns whether lasting pins use at least 80 % of their share of an evicting cache.
-    #[doc(hidden)]
-    pub fn is_near_lasting_limit(&self) -> bool {
-        let share = self.size.limit / 100 * super::pins::LASTING_PERCENT;
-        self.policy == Policy::Evict && share > 0 && self.lasting_bytes >= share / 5 * 4
-    }
-
-    /// Returns the Redis databases from which nothing is evicted, because they hold a collection
-    /// without a time to live.
-    #[doc(hidden)]
-    pub fn exempt(&self) -> impl Iterator<Item = u8> {
-        (0..DATABASES).filter(|db| self.exempt_databases >> db & 1 == 1)
-    }
-
-    /// Returns whether there are exempt databases, and they and the pins use at least 80 % of the
-    /// limit. They cannot grow beyond 90 % of an evicting cache.
-    #[doc(hidden)]
-    pub const fn is_near_exempt_limit(&self) -> bool {
-        let share = self.size.limit / 100 * (super::exempt::EXEMPT_PERCENT - 10);
-        self.exempt_databases != 0 && share > 0 && self.kept_bytes() >= share
     }
 
     /// Returns whether `bytes` more bytes fit.
@@ -137,8 +131,8 @@ impl Usage {
         self.has_room(bytes) || (fits && self.evictable > 0)
     }
 
-    /// Returns by how many bytes unpinned data exceeds `percent` of the capacity that is not
-    /// pinned. Returns 0 if the store does not evict.
+    /// Returns by how many bytes cached values exceed `percent` of the room that the data leaves.
+    /// Returns 0 if the store does not evict.
     #[doc(hidden)]
     pub fn above(&self, percent: u64) -> u64 {
         if self.policy != Policy::Evict || self.size.limit == 0 {
@@ -162,6 +156,11 @@ impl fmt::Display for Usage {
         write!(f, ", policy {}, {} evicted", self.policy.as_str(), self.evicted)
     }
 }
+
+/// Tells a client what to do about a cache that is full of data.
+pub const FULL_OF_DATA: &str = "Only cached values are evicted. Delete keys or add memory. If a \
+    database or prefix holds only a cache, and never jobs, declare it: \
+    `dsctl cache set-policy evict --db N` or `--prefix P`, or the setting CACHE_EVICT";
 
 /// A key that could be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -284,9 +283,9 @@ mod tests {
     fn watermarks_apply_only_with_the_evict_policy() {
         let full = usage(1_000);
         assert_eq!(full.above(HIGH_PERCENT), 25_000);
-        assert_eq!(Usage { pinned_bytes: 480_000, ..full }.above(HIGH_PERCENT), 1_000);
+        assert_eq!(Usage { data_bytes: 480_000, ..full }.above(HIGH_PERCENT), 1_000);
         assert_eq!(Usage { policy: Policy::Refuse, ..full }.above(HIGH_PERCENT), 0);
         assert!(!full.has_room(1) && full.can_have_room(500_000));
-        assert!(!Usage { pinned_bytes: 1, ..full }.can_have_room(500_000));
+        assert!(!Usage { data_bytes: 1, ..full }.can_have_room(500_000));
     }
 }

@@ -15,14 +15,17 @@ mod collection_tests;
 #[cfg(test)]
 mod comparison_tests;
 #[cfg(test)]
-mod exempt_tests;
+mod eviction_tests;
+#[cfg(test)]
+mod late_tests;
 #[cfg(test)]
 mod listing_tests;
 mod loads;
+#[cfg(test)]
+mod pop_tests;
 mod reads;
 #[cfg(test)]
 mod tests;
-mod transactions;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -98,6 +101,8 @@ pub struct Input {
     pub wall_ms: u64,
     /// The limit of the cache in bytes, or 0 if there is none.
     pub limit: u64,
+    /// The limit of the cached values in bytes, or 0 if they have none of their own.
+    pub cached_limit: u64,
     /// Whether the disks or the memory of the nodes are too full for new data.
     pub is_full: bool,
     /// The seed for commands that pick at random.
@@ -170,15 +175,24 @@ pub fn execute_with_scripts(
     pace: Pace,
     interpreter: Option<&dyn Interpreter>,
 ) -> Result<Proposal, TooSlow> {
-    let Input { term, now_ms, wall_ms, limit, is_full, seed } = input;
+    let Input { term, now_ms, wall_ms, limit, cached_limit, is_full, seed } = input;
     let (guard, now, clocks) = source.read(|machine| {
         let now = now_ms.max(machine.now_ms);
         let absolute = machine.corrected_clock(now, wall_ms);
         (machine.guard(term), now, Clocks { absolute, ..machine.records.clocks() })
     });
     let wall_ms = now.saturating_add(clocks.absolute);
-    let setup =
-        Setup { now, wall_ms, clocks, limit, has_room: !is_full, is_read_only: false, pace, seed };
+    let setup = Setup {
+        now,
+        wall_ms,
+        clocks,
+        limit,
+        cached_limit,
+        has_room: !is_full,
+        is_read_only: false,
+        pace,
+        seed,
+    };
     let (senders, remembered) = Default::default();
     let mut executor =
         Executor { source, keyspace: Keyspace::new(source, setup), term, senders, remembered };
@@ -197,11 +211,20 @@ pub fn execute_with_scripts(
                 Err(Stop::TooSlow) => return Err(TooSlow),
                 evicted => Some(CommandResult::Evicted(evicted.unwrap_or(0))),
             },
+            Task::ReturnPops => match executor.keyspace.return_overdue_pops() {
+                Err(Stop::TooSlow) => return Err(TooSlow),
+                done => Some(CommandResult::Is(done.is_ok())),
+            },
             Task::Log(command) => {
                 commands.push(command.clone());
                 None
             }
         });
+    }
+    if executor.keyspace.has_refused_worker
+        && executor.keyspace.return_overdue_pops() == Err(Stop::TooSlow)
+    {
+        return Err(TooSlow);
     }
     let mut entries = if commands.len() < tasks.len() {
         let Keyspace { effects: list, totals, .. } = executor.keyspace;

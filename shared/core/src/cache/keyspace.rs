@@ -7,13 +7,15 @@
 //! - `access`, `collections`: the API for the handlers of Redis commands; `write`: changes of keys.
 //! - `room`: the limits of the cache, and eviction; `listing`: all keys, and flushes.
 //! - `scripts`: running scripts; `script_host`: the commands that they send.
-//! - `messages`: pub/sub.
+//! - `late`: writes whose caller has gone; `pops`: provisional pops; `messages`: pub/sub.
 
 mod access;
 mod collections;
+mod late;
 mod listing;
 mod messages;
 mod overlay;
+mod pops;
 mod room;
 mod script_host;
 mod scripts;
@@ -22,26 +24,30 @@ mod tests;
 mod write;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::access::REPLIES_MAX;
+pub(super) use self::late::Purpose;
 use self::overlay::Overlay;
 use self::script_host::Running;
 pub(crate) use self::scripts::ScriptName;
 pub(super) use self::write::Change;
+pub(crate) use self::write::Method;
 use super::effect::{Cause, Effect};
 use super::eviction::Policy;
 use super::executor::{Expired, Pace, Source};
 use super::machine::BackingMachine;
 use super::marks::Mark;
-use super::op::Key;
-use super::records::{Clocks, Record, Sizes, Traits};
+use super::op::{Bytes, Key};
+use super::places::Matcher;
+use super::records::{Clocks, Record, Sizes, Trace, Traits};
 use super::removal::{Removal, covers};
 use super::scripts::{Interpreter, Sources};
 use super::stream::{Refusal, Rights};
+use crate::compat::format::Format;
 use crate::node::RaftId;
 use crate::resp::reply::Reply;
-use crate::resp::table::Intent;
 
 /// The work that a transaction may do on an event loop, in units of about one lookup.
 pub(super) const QUICK_WORK: usize = 8_192;
@@ -81,6 +87,14 @@ pub(super) struct Totals {
     drained: usize,
     /// The number of changes that have brought new data.
     additions: usize,
+    /// The number of changes that have set a whole value, or pushed onto a list.
+    produced: usize,
+    /// The number of keys that were created on condition that they were missing, as locks are.
+    claims: usize,
+    /// The number of pops that were undone.
+    returns: usize,
+    /// Transactions of connections that have taken elements.
+    of_workers: usize,
     /// The ranks of the next candidates for making room.
     next_due: usize,
     next_victim: u64,
@@ -120,6 +134,8 @@ pub(super) struct Setup {
     pub(super) clocks: Clocks,
     /// The limit of the cache in bytes, or 0.
     pub(super) limit: u64,
+    /// The limit of the cached values in bytes, or 0 if they have none of their own.
+    pub(super) cached_limit: u64,
     /// Whether the nodes have the disk space and the memory for new data.
     pub(super) has_room: bool,
     pub(super) is_read_only: bool,
@@ -132,13 +148,17 @@ pub(super) struct Setup {
 pub(crate) struct Keyspace<'a> {
     source: Source<'a>,
     pub(super) setup: Setup,
-    pub(super) policy: Policy,
+    policy: Policy,
+    declared: Matcher,
+    pub(super) format: Format,
     entries: Overlay,
     marks: BTreeMap<Key, Mark>,
     /// The pending removals, including the new ones.
     removals: Vec<Removal>,
-    /// The keys and versions of the records that were removed.
-    removed: Vec<(Key, u64)>,
+    /// The keys that were removed or deleted.
+    removed: Vec<(Key, Trace)>,
+    /// The whole names of the shortened keys that commands have named.
+    names: BTreeMap<Key, Arc<Bytes>>,
     pub(super) effects: Vec<Effect>,
     pub(super) totals: Totals,
     checkpoint: Checkpoint,
@@ -156,34 +176,39 @@ pub(crate) struct Keyspace<'a> {
     pub(super) lists_keys: bool,
     pub(super) expiry: Expired,
     pub(super) interpreter: Option<&'a dyn Interpreter>,
+    /// Whether even the room that is kept for workers was too small for a write.
+    pub(super) has_refused_worker: bool,
     /// The sources of scripts, if they have changed.
     sources: Option<Sources>,
     /// The time that all scripts have taken.
     script_time: Duration,
     running: Option<Running>,
-    /// While this is set, it collects the keys that scripts replace or remove without reading them.
-    pub(super) blind_writes: Option<Vec<(Key, Intent)>>,
 }
 
 impl<'a> Keyspace<'a> {
     pub(super) fn new(source: Source<'a>, setup: Setup) -> Self {
-        let (totals, policy, removals) = source.read(|machine| {
+        let (totals, policy, declared, format, removals) = source.read(|machine| {
             let totals = Totals {
                 version: machine.version,
                 sizes: machine.records.sizes,
                 mark_bytes: machine.marks.bytes(),
                 ..Totals::default()
             };
-            (totals, machine.policy.unwrap_or_default(), machine.hiding_removals().to_vec())
+            let (policy, removals) = (machine.policy, machine.hiding_removals().to_vec());
+            let declared = machine.records.evictable.declared.clone();
+            (totals, policy.unwrap_or_default(), declared, machine.format, removals)
         });
         Self {
             source,
             setup,
             policy,
+            declared,
+            format,
             entries: Overlay::new(setup.seed),
             marks: BTreeMap::new(),
             removals,
             removed: Vec::new(),
+            names: BTreeMap::new(),
             effects: Vec::new(),
             totals,
             checkpoint: Checkpoint::default(),
@@ -198,10 +223,10 @@ impl<'a> Keyspace<'a> {
             lists_keys: false,
             expiry: Expired::None,
             interpreter: None,
+            has_refused_worker: false,
             sources: None,
             script_time: Duration::ZERO,
             running: None,
-            blind_writes: None,
         }
     }
 
@@ -347,12 +372,12 @@ impl<'a> Keyspace<'a> {
         checkpoint.marks.clear();
         checkpoint.sources.clone_from(&self.sources);
         checkpoint.script_time = self.script_time;
-        // A transaction that has panicked may have left these behind.
-        (self.running, self.blind_writes) = (None, None);
+        // A transaction that has panicked may have left this behind.
+        self.running = None;
     }
 
     /// Undoes all that the current transaction has done so far.
-    pub(super) fn undo(&mut self) {
+    fn undo(&mut self) {
         let checkpoint = &mut self.checkpoint;
         self.totals = checkpoint.totals;
         self.effects.truncate(checkpoint.effects);
@@ -366,7 +391,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns the effects of the current transaction so far.
-    pub(super) fn pending_effects(&self) -> &[Effect] {
+    fn pending_effects(&self) -> &[Effect] {
         self.effects.get(self.checkpoint.effects..).unwrap_or_default()
     }
 

@@ -71,6 +71,8 @@ impl BackingMachine {
             keys: scale(keys),
             bytes: scale(bytes),
         });
-        UsageReport { prefixes: prefixes.collect(), keys: keys.collect(), ..UsageReport::default() }
+        let (prefixes, keys) = (prefixes.collect(), keys.collect());
+        let databases = self.records.databases.largest();
+        UsageReport { prefixes, keys, databases, ..UsageReport::default() }
     }
 }

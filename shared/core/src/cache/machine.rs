@@ -19,11 +19,14 @@ use super::item::{Held, Item};
 use super::largest::LargeKeys;
 use super::marks::{Invalidations, Marks};
 use super::op::{Key, Value};
+use super::places::{Matcher, Places};
+use super::pops::Pop;
 use super::records::Records;
 use super::removal::Removal;
 use super::scripts::Sources;
 use super::stream::REPLY_BYTES;
 use super::transient::Transient;
+use crate::collections::tree::Tree;
 use crate::compat::format::Format;
 use crate::limits::tunable_limit::TunableLimit;
 use crate::migrate::Replay;
@@ -46,6 +49,9 @@ pub(crate) use self::streams::{Streams, Writes};
 
 /// Maximum number of expired keys, and of deleted keys, that an entry without writes removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
+
+/// Number of keys that each entry classifies after the declared places have changed.
+static CLASSIFIED_MAX: TunableLimit = TunableLimit::new("cache: classified keys", 1, 4_096);
 
 /// How far the store's wall clock may drift from the leader's before it is corrected.
 const CLOCK_TOLERANCE_MS: u64 = 10;
@@ -77,6 +83,12 @@ pub struct BackingMachine {
     /// The eviction policy. `None` until the cluster has an origin, which shows whether the cluster
     /// is new.
     pub(crate) policy: Option<Policy>,
+    /// The places that the operator has declared by a command. Since format 8.
+    pub(super) places: Option<Places>,
+    /// The places in this node's settings, which apply while a command has declared none.
+    pub(super) configured_places: Transient<Places>,
+    /// The provisional pops by id, which is also the order of their deadlines. Since format 8.
+    pub(super) pops: Tree<u64, Pop>,
     /// Number of keys that were evicted so far.
     pub(crate) evicted: u64,
     pub(crate) limit: u64,
@@ -115,6 +127,22 @@ impl BackingMachine {
         self.record_version(origin.base);
         let is_new = origin.cluster.format().has(Replay::Eviction);
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
+    }
+
+    /// Returns the places in which every key is a cached value.
+    pub fn declared_places(&self) -> &Places {
+        self.places.as_ref().filter(|it| !it.is_empty()).unwrap_or(&self.configured_places.0)
+    }
+
+    /// Sets the places that apply while a command has declared none.
+    pub fn configure_places(&mut self, places: Places) {
+        self.configured_places.0 = places;
+        self.apply_declared_places();
+    }
+
+    fn apply_declared_places(&mut self) {
+        self.records.declare(Matcher::new(self.declared_places()));
+        self.records.classify(CLASSIFIED_MAX.get());
     }
 
     /// Returns the number of keys as of the last entry. Excludes the doctor's probe keys, which
@@ -252,11 +280,11 @@ impl BackingMachine {
     /// Returns the time at which an empty log entry would remove something. Expiry times are
     /// rounded up to seconds, because many keys may expire in quick succession.
     pub fn next_deadline(&self) -> Option<u64> {
-        if !self.hiding_removals().is_empty() {
+        if !self.hiding_removals().is_empty() || self.records.is_classifying() {
             return Some(self.now_ms);
         }
         let due = self.records.next_due().into_iter().chain(self.writes.remembered.next_due());
-        Some(due.min()?.div_ceil(1_000).saturating_mul(1_000))
+        Some(due.chain(self.next_pop_deadline()).min()?.div_ceil(1_000).saturating_mul(1_000))
     }
 
     /// Applies a log entry, with one answer per command, in order. Time never goes back, even if
@@ -282,11 +310,16 @@ impl BackingMachine {
         if self.writes.pieces.is_none() {
             self.sweep_expired();
             self.continue_removals();
+            self.records.classify(CLASSIFIED_MAX.get());
         } else {
             // The buffered effects may renew a key, so reads must not yet see it expire.
             self.now_ms = before_ms;
         }
         results.extend(commands.iter().map(|command| self.execute_command(at.term, command)));
+        if self.records.evictable.is_by_pins && self.is_open() && self.format.has(Replay::OneCache)
+        {
+            self.apply_declared_places();
+        }
         if !self.format.has(Replay::CountExpiredKeys) {
             // Snapshots in older formats omit this counter, so keeping it would make replicas
             // diverge.
@@ -391,16 +424,16 @@ impl BackingMachine {
 
     /// Returns the store's usage at cluster time `now`.
     pub fn usage(&self, now: u64) -> Usage {
-        let exempt = self.records.sizes.tallies.exempt();
+        let Records { sizes, evictable, .. } = &self.records;
         Usage {
             policy: self.policy.unwrap_or_default(),
             size: self.size(now),
             counted_bytes: self.memory_bytes(),
-            pinned_bytes: self.pinned_bytes(),
-            lasting_bytes: self.records.sizes.lasting,
-            exempt_bytes: self.records.sizes.tallies.bytes_of(exempt),
-            exempt_databases: exempt.0,
-            evictable: self.records.evictable.count(exempt),
+            mark_bytes: self.marks.bytes(),
+            unused: 0,
+            data_bytes: sizes.cost.saturating_sub(sizes.evictable),
+            undeclared_databases: !evictable.declared.databases,
+            evictable: evictable.count(),
             evicted: self.evicted,
         }
     }
@@ -438,6 +471,11 @@ impl BackingMachine {
                     self.policy = Some(*policy);
                 }
                 CommandResult::Is(is_set)
+            }
+            Command::Declare(places) => {
+                (self.policy, self.places) = (Some(Policy::Evict), Some(places.clone()));
+                self.apply_declared_places();
+                CommandResult::Is(true)
             }
             Command::Claim { key, id, lease_ms } => self.replay_claim(key, *id, *lease_ms),
             Command::RenewLoad { key, ticket, lease_ms } => {

@@ -5,11 +5,10 @@
 //! - [`machine`]: the state machine, called the *store*; [`command`]: its commands and queries.
 //! - [`edit`]: changes of a value; [`marks`]: fences and loads; [`removal`]: flushes and
 //!   invalidations.
-//! - [`eviction`]: which keys a full store evicts; [`pins`]: which it never does;
-//!   [`uses`]: how often keys are used; [`cost`]: the
-//!   memory that keys take.
-//! - [`collection`]: hashes, sets, sorted sets and lists; [`exempt`]: the databases that hold them.
-//! - [`waiters`]: the order in which a node wakes its blocked pops.
+//! - [`eviction`]: which keys a full store evicts; [`places`]: where the operator allows that;
+//!   [`uses`]: how often keys are used; [`cost`]: the memory that keys take.
+//! - [`collection`]: hashes, sets, sorted sets and lists.
+//! - [`waiters`]: the order in which a node wakes its blocked pops; [`pops`]: how none is lost.
 //! - [`scripts`]: Lua scripts, and their sources.
 //! - [`import`]: the one-time import of values from Redis.
 
@@ -23,7 +22,6 @@ pub mod effect;
 pub mod elements;
 pub mod eviction;
 pub mod executor;
-pub mod exempt;
 pub mod import;
 pub mod item;
 mod key;
@@ -32,7 +30,8 @@ mod largest;
 pub mod machine;
 pub mod marks;
 pub mod op;
-pub mod pins;
+pub mod places;
+pub mod pops;
 pub mod readers;
 pub(crate) mod records;
 mod remembered;

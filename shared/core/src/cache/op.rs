@@ -219,8 +219,7 @@ pub enum Outcome {
     /// Between nodes only: a removal covers the value, which must be deleted first.
     #[doc(hidden)]
     BeingRemoved,
-    /// Between nodes only: a new lock or fence would exceed the share of the cache that is never
-    /// evicted.
+    /// Only in old logs: a new lock or fence would have exceeded the share of pinned keys.
     #[doc(hidden)]
     PinsFull,
 }

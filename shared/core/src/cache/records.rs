@@ -9,9 +9,8 @@ use super::collection::{Collection, Kind};
 use super::command::WriteId;
 use super::cost;
 use super::eviction::{Candidate, Run, SAMPLE_MAX};
-use super::exempt::{Tallies, database_of};
-use super::op::{Key, Outcome, Tag, Value};
-use super::pins::LOCK_BYTES_MAX;
+use super::op::{Bytes, Key, Outcome, Tag, Value};
+use super::places::Matcher;
 use super::readers::Touched;
 use super::statistics::Databases;
 use super::transient::Transient;
@@ -28,6 +27,7 @@ mod removed;
 use self::evictable::Evictable;
 pub(crate) use self::map::{Order, RecordMap, Stored};
 use self::removed::Removed;
+pub(super) use self::removed::Trace;
 
 /// Overhead of a key in bytes, besides its name, value and tags, as the legacy policy counts it.
 pub(crate) const OVERHEAD: u64 = 256;
@@ -65,8 +65,8 @@ pub(crate) struct Record {
     #[serde(skip)]
     #[record(tag = 3, since = 6)]
     pub(crate) value_at: u64,
-    /// When a node accepted the write that last created or overwrote the key, by the clock of the
-    /// leader that executed it. 0 if that is unknown.
+    /// When a node accepted the write that stored the value, by the clock of the leader that
+    /// executed it. 0 if that is unknown.
     #[serde(skip)]
     #[record(tag = 4, since = 6)]
     pub(crate) accepted_ms: u64,
@@ -75,10 +75,17 @@ pub(crate) struct Record {
     #[serde(skip)]
     #[record(tag = 5, since = 6)]
     pub(crate) sender: RaftId,
-    /// Whether the key is pinned as a counter, rather than as a lock.
+    /// See [`Self::was_written_as_cached`].
     #[serde(skip)]
     #[record(tag = 6, since = 7)]
-    pub(crate) is_counter: bool,
+    pub(crate) is_marked: bool,
+    /// The whole name of a Redis key that was shortened.
+    #[serde(skip)]
+    #[record(tag = 7, since = 8)]
+    pub(crate) name: Option<Arc<Bytes>>,
+    /// Whether the key is in the eviction order. Each replica derives this.
+    #[serde(skip)]
+    pub(crate) is_evictable: bool,
     /// The key's collection, in which case `value` is empty. Snapshots store it in a section of its
     /// own.
     #[serde(skip)]
@@ -88,18 +95,10 @@ pub(crate) struct Record {
 /// The attributes that format 3 adds to the record of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Traits {
-    /// Whether the key is [pinned](super::pins), and so never evicted.
-    pub(crate) is_lock: bool,
+    /// Whether nodes of format 7 and earlier must not evict the key.
+    pub(crate) is_pinned: bool,
     /// How long the record is kept after it has expired.
     pub(crate) stale_ms: u64,
-}
-
-impl Traits {
-    /// Returns the traits of a record that was written before format 3, when the condition of the
-    /// write was not stored.
-    pub(crate) fn unknown(record: &Record) -> Self {
-        Self { is_lock: record.could_be_lock(), stale_ms: 0 }
-    }
 }
 
 /// Record of a deleted key.
@@ -131,8 +130,6 @@ pub(crate) struct Records {
     /// Number of keys that have expired so far.
     pub(crate) expired: u64,
     pub(crate) evictable: Evictable,
-    /// The collections without a time to live, by database. `None` only serves as a range bound.
-    lasting_collections: BTreeSet<(usize, Option<Key>)>,
     /// The collections that were removed or replaced, for the caller to free.
     pub(super) dropped: Transient<Vec<Arc<Collection>>>,
     gone_order: BTreeMap<u64, Key>,
@@ -149,11 +146,10 @@ pub(crate) struct Sizes {
     pub(crate) bytes: u64,
     /// The memory in use.
     pub(crate) cost: u64,
-    /// The part of `cost` that pinned keys use.
+    /// The part of `cost` that evictable keys use.
+    pub(crate) evictable: u64,
+    /// The part of `cost` that pinned keys use, by which old logs replay.
     pub(crate) pinned: u64,
-    /// The part of `pinned` that keys without a time to live use.
-    pub(crate) lasting: u64,
-    pub(super) tallies: Tallies,
 }
 
 impl Sizes {
@@ -169,15 +165,8 @@ impl Sizes {
         let cost = record.cost(key);
         self.bytes = by(self.bytes, record.size(key));
         self.cost = by(self.cost, cost);
-        if traits.is_lock {
-            self.pinned = by(self.pinned, cost);
-            self.lasting = by(self.lasting, if record.until.is_none() { cost } else { 0 });
-        }
-        let (db, Tallies { unpinned, lasting }) = (database_of(key), &mut self.tallies);
-        if let (Some(unpinned), Some(lasting)) = (unpinned.get_mut(db), lasting.get_mut(db)) {
-            *unpinned = by(*unpinned, if traits.is_lock { 0 } else { cost });
-            *lasting = by(*lasting, record.is_lasting_collection().into());
-        }
+        self.evictable = by(self.evictable, if record.is_evictable { cost } else { 0 });
+        self.pinned = by(self.pinned, if traits.is_pinned { cost } else { 0 });
     }
 }
 
@@ -204,10 +193,17 @@ impl Clocks {
 impl Record {
     /// Returns the memory that the record uses under this key.
     pub(crate) fn cost(&self, key: &Key) -> u64 {
-        // A collection is in the index of expiry times, or in that of lasting collections.
-        let is_indexed = self.until.is_some() || self.collection.is_some();
-        cost::record_bytes(key, &self.value, is_indexed)
+        // A collection takes no more with a time to live, so that a full cache can give it one.
+        let may_expire = self.until.is_some() || self.collection.is_some();
+        cost::record_bytes(key, &self.value, may_expire)
             + self.collection.as_deref().map_or(0, Collection::memory_bytes)
+            + self.name.as_deref().map_or(0, cost::name_bytes)
+    }
+
+    /// Returns whether the key's writer has said that it is a cached value. Format 7 marked only
+    /// pinned counters, so its keys are data.
+    pub(super) const fn was_written_as_cached(&self, traits: Traits) -> bool {
+        self.is_marked && !traits.is_pinned
     }
 
     /// Returns the type of the collection, or `None` if the record holds a string.
@@ -215,19 +211,10 @@ impl Record {
         self.collection.as_deref().map(Collection::kind)
     }
 
-    pub(super) const fn is_lasting_collection(&self) -> bool {
-        self.collection.is_some() && self.until.is_none()
-    }
-
     /// Returns the length, if this is a list without a time to live.
     pub(super) fn lasting_list_length(&self) -> Option<usize> {
         let collection = self.collection.as_deref()?;
         (collection.kind() == Kind::List && self.until.is_none()).then(|| collection.len())
-    }
-
-    /// Returns whether the record could be a lock, because its value is small and expires.
-    pub(crate) fn could_be_lock(&self) -> bool {
-        self.until.is_some() && self.value.bytes.as_slice().len() <= LOCK_BYTES_MAX
     }
 
     /// Returns the size of the record with this key, as the legacy policy counts it.
@@ -311,13 +298,15 @@ impl Records {
 
     /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
     pub(crate) fn rebuild(
-        by_key: RecordMap,
+        mut by_key: RecordMap,
         gone: Tree<Key, Tombstone>,
         traits: Option<&Tree<Key, Traits>>,
+        declared: Matcher,
     ) -> Self {
         let gone_order = gone.iter().map(|(key, one)| (one.number, key.clone())).collect();
-        let mut all = Self { gone, gone_order, ..Self::default() };
-        for (key, record) in by_key.unordered() {
+        let evictable = Evictable::new(declared);
+        let mut all = Self { gone, evictable, gone_order, ..Self::default() };
+        for (key, record) in by_key.unordered_mut() {
             let stored = |all: &Tree<Key, Traits>| all.get(key).copied().unwrap_or_default();
             let traits = traits.map_or_else(|| Traits::unknown(record), stored);
             all.add_to_indexes(key, record, traits);
@@ -329,43 +318,23 @@ impl Records {
     pub(crate) fn shift_times(&mut self, moved: impl Fn(u64) -> u64) {
         let mut by_key = std::mem::take(&mut self.by_key);
         let mut gone = std::mem::take(&mut self.gone);
-        for record in by_key.values_mut().filter(|record| !record.is_moment) {
+        for (_, record) in by_key.unordered_mut().filter(|(_, record)| !record.is_moment) {
             record.until = record.until.map(|until| moved(until.saturating_sub(self.skipped)));
         }
         for gone in gone.values_mut() {
             gone.until = moved(gone.until);
         }
-        *self = Self::rebuild(by_key, gone, Some(&self.traits));
+        *self = Self::rebuild(by_key, gone, Some(&self.traits), self.evictable.declared.clone());
     }
 
     /// Returns the keys at these ranks in the eviction order.
     pub(crate) fn sample(&self, runs: &[Run]) -> Vec<Candidate> {
-        let exempt = self.sizes.tallies.exempt();
         let candidate = |(version, key): &(u64, Key)| {
             let bytes = self.by_key.get(key)?.cost(key);
             Some(Candidate { key: key.clone(), version: *version, bytes })
         };
-        let keys = runs.iter().flat_map(|run| self.evictable.run(exempt, *run));
+        let keys = runs.iter().flat_map(|run| self.evictable.run(*run));
         keys.take(usize::try_from(SAMPLE_MAX).unwrap_or(usize::MAX)).filter_map(candidate).collect()
-    }
-
-    /// Returns a collection that makes a database exempt: the largest of the first few.
-    pub(super) fn exempting_collection(&self, db: usize) -> Option<&Key> {
-        let first = self.first_lasting_collections(db);
-        first.max_by_key(|(key, record)| record.cost(key)).map(|(key, _)| key)
-    }
-
-    /// Returns the first few collections of a database that have no time to live.
-    pub(super) fn first_lasting_collections(
-        &self,
-        db: usize,
-    ) -> impl Iterator<Item = (&Key, &Record)> {
-        let of_db = self.lasting_collections.range((db, None)..(db + 1, None)).take(64);
-        of_db.filter_map(|(_, key)| self.by_key.get_key_value(key.as_ref()?))
-    }
-
-    pub(super) fn oldest_evictable_key(&self) -> Option<Key> {
-        self.evictable.merged_from(0).next().cloned()
     }
 
     /// Returns the traits of a key.
@@ -421,22 +390,18 @@ impl Records {
     }
 
     /// Inserts or replaces the record of a key, and updates the indexes.
-    pub(crate) fn put(&mut self, mut key: Key, record: &Record, traits: Traits) {
-        if let Some((known, stored)) = self.by_key.get_key_value_mut(&key) {
-            // Reuse the stored key, so that the map and the indexes share one allocation for it.
-            key = known.clone();
-            let before = std::mem::replace(stored, record.clone());
-            self.remove_from_indexes(&key, &before);
-            self.dropped.0.extend(before.collection);
-        } else {
-            self.by_key.insert(key.clone(), record.clone());
-        }
-        self.touched.add(&key);
-        self.add_to_indexes(&key, record, traits);
+    pub(crate) fn put(&mut self, key: Key, record: &Record, traits: Traits) {
+        let mut replaced = None;
+        self.update(key, traits, |before| {
+            replaced = before.and_then(|before| before.collection);
+            Some(record.clone())
+        });
+        self.dropped.0.extend(replaced);
     }
 
     /// Adds a record to the indexes and the size counters.
-    fn add_to_indexes(&mut self, key: &Key, record: &Record, traits: Traits) {
+    fn add_to_indexes(&mut self, key: &Key, record: &mut Record, traits: Traits) {
+        record.is_evictable = self.evictable.selects(key, record, traits);
         self.remove_tombstone(key);
         self.sizes.add(key, record, traits);
         self.databases.add(key, record);
@@ -447,11 +412,8 @@ impl Records {
             self.expiry_index_mut(record)
                 .insert((until.saturating_add(traits.stale_ms), key.clone()), ());
         }
-        if !traits.is_lock {
+        if record.is_evictable {
             self.evictable.insert(key, record.version);
-        }
-        if record.is_lasting_collection() {
-            self.lasting_collections.insert((database_of(key), Some(key.clone())));
         }
         if traits != Traits::default() {
             self.traits.insert(key.clone(), traits);
@@ -463,7 +425,7 @@ impl Records {
         if let Some(record) = self.by_key.remove(key) {
             self.remove_from_indexes(key, &record);
             self.touched.add(key);
-            self.removed.add(key, record.version);
+            self.removed.add(key, Trace::of_record(&record));
             self.dropped.0.extend(record.collection);
         }
     }
@@ -475,14 +437,16 @@ impl Records {
         traits: Traits,
         change: impl FnOnce(Option<Record>) -> Option<Record>,
     ) {
+        // Reuse the stored key, so that the map and the indexes share one allocation for it.
         let stored = self.by_key.get_key_value_mut(&key);
-        let Some((key, before)) = stored.map(|(key, it)| (key.clone(), std::mem::take(it))) else {
-            return change(None).map_or((), |record| self.put(key, &record, traits));
-        };
-        self.remove_from_indexes(&key, &before);
+        let (key, before) =
+            stored.map_or((key, None), |(key, it)| (key.clone(), Some(std::mem::take(it))));
+        if let Some(before) = &before {
+            self.remove_from_indexes(&key, before);
+        }
         self.touched.add(&key);
-        let Some(record) = change(Some(before)) else { return drop(self.by_key.remove(&key)) };
-        self.add_to_indexes(&key, &record, traits);
+        let Some(mut record) = change(before) else { return drop(self.by_key.remove(&key)) };
+        self.add_to_indexes(&key, &mut record, traits);
         self.by_key.insert(key, record);
     }
 
@@ -498,11 +462,8 @@ impl Records {
             self.expiry_index_mut(record)
                 .remove(&(until.saturating_add(traits.stale_ms), key.clone()));
         }
-        if !traits.is_lock {
+        if record.is_evictable {
             self.evictable.remove(key, record.version);
-        }
-        if record.is_lasting_collection() {
-            self.lasting_collections.remove(&(database_of(key), Some(key.clone())));
         }
     }
 

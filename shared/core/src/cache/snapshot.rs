@@ -13,12 +13,14 @@ use super::import::Progress;
 use super::machine::{BackingMachine, Batch, Streams, Writes};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
+use super::places::{Matcher, Places};
+use super::pops::Pop;
 use super::records::{Order, RecordMap, Records, Stored, Tombstone, Traits};
 use super::removal::Removal;
 use super::scripts::Sources;
 use super::transient::Transient;
 use crate::collections::tree::Tree;
-use crate::compat::format::Format;
+use crate::compat::format::{Format, Rule};
 use crate::compat::record::Appendix;
 use crate::migrate::Replay;
 use crate::migrate::cache::Directory;
@@ -27,9 +29,11 @@ use crate::protocol::unique_numbers::Restore;
 use crate::raft::downtime::{WallOffset, time_between};
 use crate::raft::{LogPosition, timestamp_shifter};
 
-/// The latest snapshot version. It adds the progress of an [import](super::import), and what the
+/// The latest snapshot version. It adds the declared places and the provisional pops.
+pub const SNAPSHOT_VERSION: u32 = 7;
+/// The first snapshot version with the progress of an [import](super::import), and what the
 /// [executor](super::executor) needs.
-pub const SNAPSHOT_VERSION: u32 = 6;
+const EXECUTOR_VERSION: u32 = 6;
 /// The first snapshot version with the state of [ordered writes](super::stream).
 const STREAMS_VERSION: u32 = 5;
 /// The first snapshot version with pending removals, the clock offset, the count of expired keys,
@@ -53,12 +57,20 @@ pub struct Snapshot {
     tail: Option<Tail>,
     end: End,
     streams: Option<Streams>,
+    execution: Execution,
     latest: Latest,
+}
+
+/// The fields that format 8 adds.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Latest {
+    places: Option<Places>,
+    pops: Tree<u64, Pop>,
 }
 
 /// The fields that format 7 adds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-struct Latest {
+struct Execution {
     import: Progress,
     skipped: u64,
     wall_offset: Option<WallOffset>,
@@ -98,7 +110,7 @@ struct Tail {
 }
 
 const fn record_order(version: u32) -> Order {
-    if version == SNAPSHOT_VERSION { Order::Hash } else { Order::Name }
+    if version >= EXECUTOR_VERSION { Order::Hash } else { Order::Name }
 }
 
 /// The section of a snapshot that has the keys with collections.
@@ -117,8 +129,10 @@ impl Serialize for Collections<'_> {
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_appendix = self.head.version >= APPENDIX_VERSION;
+        let has_execution = self.head.version >= EXECUTOR_VERSION;
         let has_latest = self.head.version == SNAPSHOT_VERSION;
-        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some(), has_latest];
+        let optional =
+            [self.tail.is_some(), has_appendix, self.streams.is_some(), has_execution, has_latest];
         let mut parts = to.serialize_tuple(1 + optional.into_iter().filter(|has| *has).count())?;
         parts.serialize_element(&self.head)?;
         if let Some(tail) = &self.tail {
@@ -131,8 +145,11 @@ impl Serialize for Snapshot {
         if let Some(streams) = &self.streams {
             parts.serialize_element(streams)?;
         }
+        if has_execution {
+            parts.serialize_element(&(&self.execution, Collections(&self.head.records.map)))?;
+        }
         if has_latest {
-            parts.serialize_element(&(&self.latest, Collections(&self.head.records.map)))?;
+            parts.serialize_element(&self.latest)?;
         }
         parts.end()
     }
@@ -153,18 +170,21 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let has_tail = (TAIL_VERSION..=SNAPSHOT_VERSION).contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
                 if !(APPENDIX_VERSION..=SNAPSHOT_VERSION).contains(&head.version) {
-                    let (end, latest) = Default::default();
-                    return Ok(Snapshot { head, tail, end, streams: None, latest });
+                    let (end, execution, latest) = Default::default();
+                    return Ok(Snapshot { head, tail, end, streams: None, execution, latest });
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
                 appendix.restore_into(head.records.records_mut()).map_err(de::Error::custom)?;
                 let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
-                let has_latest = head.version == SNAPSHOT_VERSION;
-                let latest: Option<(Latest, Vec<_>)> =
-                    if has_latest { parts.next_element()? } else { None };
-                let (latest, collections) = latest.unwrap_or_default();
+                let has_execution = head.version >= EXECUTOR_VERSION;
+                let execution: Option<(Execution, Vec<_>)> =
+                    if has_execution { parts.next_element()? } else { None };
+                let (execution, collections) = execution.unwrap_or_default();
+                let latest: Option<Latest> =
+                    if head.version == SNAPSHOT_VERSION { parts.next_element()? } else { None };
+                let latest = latest.unwrap_or_default();
                 for stored in collections {
                     let (key, collection): (Key, Arc<Collection>) = stored;
                     let record =
@@ -172,10 +192,10 @@ impl<'de> Deserialize<'de> for Snapshot {
                     let invalid = || de::Error::custom("a collection is empty or has no key");
                     record.ok_or_else(invalid)?.1.collection = Some(collection);
                 }
-                Ok(Snapshot { head, tail, end, streams, latest })
+                Ok(Snapshot { head, tail, end, streams, execution, latest })
             }
         }
-        from.deserialize_tuple(5, Parts)
+        from.deserialize_tuple(6, Parts)
     }
 }
 
@@ -205,20 +225,22 @@ impl BackingMachine {
         let Records { clock, expired, skipped, .. } = self.records;
         let end = End { removals: self.removals.clone(), clock, expired };
         let streams = self.format.has(Replay::OrderedWrites).then(|| self.streams.clone());
-        let latest = Latest {
+        let execution = Execution {
             import: self.import.clone(),
             skipped,
             wall_offset: self.wall_offset,
             writes: self.writes.clone(),
             scripts: self.scripts.clone(),
         };
-        Snapshot { head, tail, end, streams, latest }
+        let latest = Latest { places: self.places.clone(), pops: self.pops.clone() };
+        Snapshot { head, tail, end, streams, execution, latest }
     }
 
     /// Returns the snapshot version that the active format uses.
     fn snapshot_version(&self) -> u32 {
         match self.format {
-            format if format.has(Replay::OneCache) => SNAPSHOT_VERSION,
+            format if format.has(Rule::DeclaredPlaces) => SNAPSHOT_VERSION,
+            format if format.has(Replay::OneCache) => EXECUTOR_VERSION,
             format if format.has(Replay::OrderedWrites) => STREAMS_VERSION,
             format if format.has(Replay::Records) => APPENDIX_VERSION,
             format if format.has(Replay::CacheEdits) => TAIL_VERSION,
@@ -233,7 +255,8 @@ impl BackingMachine {
         backup.head.now_ms = self.now_ms.max(now_ms);
         // A restore does not use the results of batches, and they may contain deleted values.
         backup.streams = backup.streams.map(|_| Streams::default());
-        backup.latest.writes = Writes::default();
+        backup.execution.writes = Writes::default();
+        backup.latest.pops = Tree::default();
         backup
     }
 
@@ -251,10 +274,12 @@ impl BackingMachine {
             );
             return Err(Fault::new(Code::Incompatible, text));
         }
-        let mut records =
-            Records::rebuild(records.map, gone, snapshot.tail.as_ref().map(|it| &it.traits));
+        let Latest { places, pops } = snapshot.latest;
+        let traits = snapshot.tail.as_ref().map(|it| &it.traits);
+        let declared = places.as_ref().map_or_default(Matcher::new);
+        let mut records = Records::rebuild(records.map, gone, traits, declared);
         let End { removals, clock, expired } = snapshot.end;
-        let Latest { import, skipped, wall_offset, writes, scripts } = snapshot.latest;
+        let Execution { import, skipped, wall_offset, writes, scripts } = snapshot.execution;
         (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
         records.removed.forget_up_to(last_version);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
@@ -272,6 +297,9 @@ impl BackingMachine {
             removals,
             streams: snapshot.streams.unwrap_or_default(),
             policy,
+            places,
+            configured_places: Transient::default(),
+            pops,
             evicted,
             limit,
             now_ms,
@@ -296,6 +324,9 @@ impl BackingMachine {
             marks: Marks::default(),
             invalidations: Invalidations::default(),
             removals: Vec::new(),
+            places: self.places.clone(),
+            configured_places: self.configured_places.clone(),
+            pops: Tree::default(),
             streams: self.streams.clone(),
             writes: self.writes.clone(),
             scripts: self.scripts.clone(),
@@ -339,12 +370,18 @@ impl BackingMachine {
             let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
             return Err(Fault::new(Code::Incompatible, text));
         }
-        if self.import.is_running() || backup.latest.import.is_running() {
+        if self.import.is_running() || backup.execution.import.is_running() {
             let text = "the cache, or the backup, has only a part of the values that are imported from Redis";
             return Err(Fault::new(Code::Conflict, text));
         }
         let mut machine = Self::restore(backup)?;
         machine.import = self.import.clone();
+        machine.pops = Tree::default();
+        // A place that only one side declares may hold data of the other.
+        if let Some(own) = &self.places {
+            machine.places = Some(own.intersection(&machine.places.unwrap_or_default()));
+        }
+        machine.configure_places(self.configured_places.0.clone());
         if self.format.has(Replay::Eviction) {
             // A backup without a policy gets `Legacy`, so that its keys remain safe from eviction.
             machine.policy.get_or_insert_default();

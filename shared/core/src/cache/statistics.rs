@@ -1,19 +1,18 @@
 //! Figures about the keys, which a node computes from its own replica.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::eviction::Usage;
+use super::eviction::{Policy, Usage};
 use super::machine::BackingMachine;
 use super::op::Key;
-use super::records::{Record, RecordMap, Traits};
-use crate::collections::tree::Tree;
-use crate::problem::Problem;
-use crate::resp::keys::{DATABASES, database_of};
+use super::places::{Matcher, Places};
+use super::records::Record;
+use crate::problem::{Problem, is_probe_name};
+use crate::resp::keys::{DATABASES, database_of, intersect_prefixes};
 
-/// Maximum number of keys in a sample.
-const SAMPLE_MAX: usize = 4_096;
 /// Maximum length of a reported prefix, in bytes.
 const PREFIX_MAX: usize = 100;
 /// Maximum number of reported prefixes.
@@ -32,13 +31,21 @@ pub struct KeyCounts {
     pub expiring: u64,
 }
 
-/// The key counts of all Redis databases, indexed by database.
+/// The key counts of all Redis databases and the memory of their data, indexed by database.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Databases([KeyCounts; 16]);
+pub(super) struct Databases([(KeyCounts, u64); 16]);
 
 impl Databases {
     pub(super) fn keys(&self, db: u8) -> u64 {
-        self.0.get(usize::from(db)).map_or(0, |counts| counts.keys)
+        self.0.get(usize::from(db)).map_or(0, |(counts, _)| counts.keys)
+    }
+
+    /// Returns the databases that hold data with its size, the largest first.
+    pub(super) fn largest(&self) -> Vec<(u8, u64)> {
+        let sizes = (0..DATABASES).zip(self.0.map(|(_, bytes)| bytes));
+        let mut all: Vec<_> = sizes.filter(|(_, bytes)| *bytes > 0).collect();
+        all.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        all
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &Record) {
@@ -50,11 +57,12 @@ impl Databases {
     }
 
     fn update(&mut self, key: &Key, record: &Record, by: impl Fn(u64, u64) -> u64) {
-        if let Some(counts) =
+        if let Some((counts, data_bytes)) =
             database_of(key.as_str()).and_then(|db| self.0.get_mut(usize::from(db)))
         {
             counts.keys = by(counts.keys, 1);
             counts.expiring = by(counts.expiring, record.until.is_some().into());
+            *data_bytes = by(*data_bytes, if record.is_evictable { 0 } else { record.cost(key) });
         }
     }
 }
@@ -79,17 +87,19 @@ pub struct CommonPrefix {
     pub percent: u64,
 }
 
-/// A cheap copy of the pinned keys, which can be examined without blocking the replica.
-#[derive(Debug)]
-pub struct PinnedKeys {
-    traits: Tree<Key, Traits>,
-    records: RecordMap,
+/// The number of keys in some places.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Census {
+    /// The key counts, indexed by Redis database.
+    pub databases: [KeyCounts; 16],
+    /// The keys that are never evicted.
+    pub data: KeyCounts,
 }
 
 impl BackingMachine {
     /// Returns the statistics of this replica, in constant time.
     pub fn statistics(&self) -> Statistics {
-        let databases = self.records.databases.0.to_vec();
+        let databases = self.records.databases.0.map(|(counts, _)| counts).to_vec();
         Statistics { usage: self.usage(0), databases, expired: self.records.expired }
     }
 
@@ -107,27 +117,31 @@ impl BackingMachine {
         self.backlogs.0.problem(self.now_ms, self)
     }
 
-    /// Returns each exempt database, with a collection that makes it exempt.
-    pub fn exempting_collections(&self) -> Vec<(u8, Key)> {
-        (0..DATABASES).filter_map(|db| Some((db, self.exempting_collection(db)?))).collect()
-    }
-
-    /// Returns the pinned keys, in constant time.
-    pub fn pinned_keys(&self) -> PinnedKeys {
-        PinnedKeys { traits: self.records.traits.clone(), records: self.records.by_key.clone() }
-    }
-}
-
-impl PinnedKeys {
-    /// Returns the most common prefixes among the keys without a time to live, the most common
-    /// first. Takes time in proportion to the number of pinned keys.
-    pub fn lasting_prefixes(&self) -> Vec<CommonPrefix> {
-        // The keys are sorted, so the first ones alone would all have the same prefix.
-        let spread = self.traits.iter().step_by(self.traits.len().div_ceil(SAMPLE_MAX).max(1));
-        let lasting = spread.filter(|(key, traits)| {
-            traits.is_lock && self.records.get(*key).is_some_and(|record| record.until.is_none())
+    /// Counts the keys in some places. That takes long, so call it on a
+    /// [copy](Self::clone_for_reads).
+    pub fn census(&self, places: &Places) -> Census {
+        let (places, mut census) = (Matcher::new(places), Census::default());
+        let prefixes =
+            if places.databases == 0 { intersect_prefixes("", &places.prefixes) } else { vec![""] };
+        let records = prefixes.into_iter().flat_map(|prefix| {
+            let all = self.records.by_key.range_from(Bound::Included(prefix));
+            all.take_while(move |(key, _)| key.as_str().starts_with(prefix))
         });
-        common_prefixes(&lasting.map(|(key, _)| key.as_str()).collect::<Vec<_>>())
+        for (key, record) in records.filter(|(key, record)| {
+            places.contains(key)
+                && !is_probe_name(key.as_str())
+                && !self.is_hidden(key, record)
+                && self.records.ttl_ms(self.now_ms, record) != Some(0)
+        }) {
+            let is_data = !record.is_evictable || self.policy != Some(Policy::Evict);
+            let of_db =
+                database_of(key.as_str()).and_then(|db| census.databases.get_mut(usize::from(db)));
+            for counts in of_db.into_iter().chain(is_data.then_some(&mut census.data)) {
+                counts.keys += 1;
+                counts.expiring += u64::from(record.until.is_some());
+            }
+        }
+        census
     }
 }
 
@@ -143,7 +157,7 @@ fn prefixes_of(key: &str) -> Vec<&str> {
 }
 
 /// Returns the shortest prefix of a key that has more than separators and digits, as in `:1:user:`.
-pub(super) fn first_prefix(key: &str) -> Option<&str> {
+pub fn first_prefix(key: &str) -> Option<&str> {
     prefixes_of(key).into_iter().find(|prefix| prefix.contains(char::is_alphabetic))
 }
 

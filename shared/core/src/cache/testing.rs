@@ -5,6 +5,7 @@ use super::eviction::Policy;
 use super::executor::{Input, Pace, Proposal, Source, execute};
 use super::machine::{BackingMachine, Batch};
 use super::op::{Action, Key, Op};
+use super::places::Places;
 use super::stream::{BatchResult, Outbox, Rights, SenderId, Transaction, Write, WriteResult};
 use crate::raft::LogPosition;
 use crate::resp::call::Call;
@@ -61,6 +62,18 @@ impl Cache {
         cache
     }
 
+    /// Creates a cache in which every key of database 0 is a cached value.
+    pub(crate) fn declared(limit: u64) -> Self {
+        let mut cache = Self::new(Policy::Evict, limit);
+        cache.declare("0");
+        cache
+    }
+
+    pub(crate) fn declare(&mut self, places: &str) {
+        self.apply(vec![Command::Declare(Places::parse(places).unwrap())]);
+        self.sweep();
+    }
+
     /// Runs a Redis command, and returns its reply.
     pub(crate) fn run(&mut self, line: &str) -> Reply {
         let result = self.write(multi(&[line]));
@@ -74,8 +87,22 @@ impl Cache {
 
     /// Runs a pipeline of writes.
     pub(crate) fn request(&mut self, writes: Vec<Write>) -> Vec<WriteResult> {
-        self.outbox.submit(writes, 0, self.input.now_ms);
+        self.outbox.submit(0, writes, 0, self.input.now_ms);
         self.send_all()
+    }
+
+    /// Runs a pipeline whose caller has left before the `meanwhile` commands ran at another node.
+    pub(crate) fn run_late(&mut self, meanwhile: &[&str], writes: Vec<Write>) {
+        let (known, accepted_ms) = (self.machine.latest_version(), self.input.now_ms);
+        self.wait(10);
+        let other_node = Outbox::new(SenderId { node: 2, incarnation: self.machine.index() });
+        let own = std::mem::replace(&mut self.outbox, other_node);
+        for line in meanwhile {
+            self.run(line);
+        }
+        self.outbox = own;
+        self.outbox.submit_late(self.machine.index().into(), writes, known, accepted_ms);
+        self.send_all();
     }
 
     /// Returns a change as a node submits it now.

@@ -113,6 +113,18 @@ rules! {
     /// Rules are never stored or sent, so they can be renamed and reordered. The format of a
     /// released rule must not change, because logs would then replay to other states.
     pub enum Rule;
+    Format(8) => {
+        /// The cache stores the places that the operator has declared, and pins no data.
+        DeclaredPlaces,
+        /// A blocking pop is provisional until it is delivered.
+        ProvisionalPops,
+        /// A shortened Redis key keeps its whole name.
+        WholeKeyNames,
+        /// A late flush or invalidation spares newer values.
+        LateRemovals,
+        /// A token may have the role `monitor`.
+        MonitorTokens,
+    }
 }
 
 #[cfg(test)]

@@ -64,6 +64,7 @@ impl Key {
             | Self::LockWoundGraceMs
             | Self::CacheMemoryBytes
             | Self::CacheLeaseMs
+            | Self::CacheEvict
             | Self::MaxClients
             | Self::MaxNodes
             | Self::MaxUngreeted

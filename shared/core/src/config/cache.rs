@@ -4,32 +4,38 @@ use super::Key;
 use super::problem::quote_value;
 use super::tuning::read_milliseconds;
 use super::values::Values;
+use crate::cache::places::Places;
 use crate::cache::readers::DEFAULT_LEASE_MS;
+use crate::limits::memory::CACHED_BYTES;
 use crate::text::scale_decimal;
 
 const MIB: u64 = 1024 * 1024;
 
 /// Settings of the cache role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheConfig {
-    /// `CACHE_MEMORY_BYTES`: the memory that all keys may take.
-    pub memory_bytes: u64,
+    /// `CACHE_MEMORY_BYTES`: the memory that all keys may take, if it is set.
+    pub memory_bytes: Option<u64>,
     /// `CACHE_LEASE_MS`: how long a disconnected node may still read its replica.
     pub lease_ms: u64,
+    /// `CACHE_EVICT`: the places that hold only cached values.
+    pub evict: Places,
 }
 
 impl Default for CacheConfig {
     fn default() -> Self {
-        Self { memory_bytes: 256 * MIB, lease_ms: DEFAULT_LEASE_MS }
+        Self { memory_bytes: None, lease_ms: DEFAULT_LEASE_MS, evict: Places::default() }
     }
 }
 
 pub(super) fn read_cache_config(values: &mut Values) -> CacheConfig {
-    let default = CacheConfig::default();
-    CacheConfig {
-        memory_bytes: read_byte_size(values, Key::CacheMemoryBytes, default.memory_bytes),
-        lease_ms: read_milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
-    }
+    let is_limited = values.get(Key::CacheMemoryBytes).is_some();
+    let bytes = read_byte_size(values, Key::CacheMemoryBytes, CACHED_BYTES);
+    let lease_ms = read_milliseconds(values, Key::CacheLeaseMs, DEFAULT_LEASE_MS, 100, 60_000);
+    let fix = "Redis databases and prefixes, such as CACHE_EVICT=1,pages/";
+    let evict = values.read(Key::CacheEvict, Places::default(), fix, Places::parse);
+    values.record_effective(Key::CacheEvict, evict.to_string());
+    CacheConfig { memory_bytes: is_limited.then_some(bytes), lease_ms, evict }
 }
 
 /// Reads a setting that has two possible values. The first one is the default.

@@ -64,6 +64,8 @@ pub enum Key {
     CacheMemoryBytes,
     /// The length of the cache's leases.
     CacheLeaseMs,
+    /// Cache: the databases and prefixes that hold only cached values.
+    CacheEvict,
     /// The secret of the cluster.
     ClusterSecret,
     /// The file that contains the cluster secret.
@@ -122,7 +124,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 58] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -153,6 +155,7 @@ impl Key {
         Self::LockWoundGraceMs,
         Self::CacheMemoryBytes,
         Self::CacheLeaseMs,
+        Self::CacheEvict,
         Self::ClusterSecret,
         Self::ClusterSecretFile,
         Self::ClusterSecretPrevious,
@@ -215,6 +218,7 @@ impl Key {
             Self::LockWoundGraceMs => "LOCK_WOUND_GRACE_MS",
             Self::CacheMemoryBytes => "CACHE_MEMORY_BYTES",
             Self::CacheLeaseMs => "CACHE_LEASE_MS",
+            Self::CacheEvict => "CACHE_EVICT",
             Self::ClusterSecret => "CLUSTER_SECRET",
             Self::ClusterSecretFile => "CLUSTER_SECRET_FILE",
             Self::ClusterSecretPrevious => "CLUSTER_SECRET_PREVIOUS",

@@ -4,7 +4,7 @@
 //! when data is removed, yet the node must accept work again at that point. State machines make no
 //! decisions based on these estimates, so they may change between versions.
 
-use crate::config::{CacheConfig, NodeConfig};
+use crate::config::NodeConfig;
 use crate::node::Role;
 
 /// Memory reserved for the program itself, the tail of the log, and in-flight requests. The reserve
@@ -15,6 +15,9 @@ pub(crate) const SHARED: usize = 16;
 /// The maximum size of the cache's keys, as a percentage of the state's memory limit. This is below
 /// the warning threshold, so that a cache evicts before it causes a memory warning.
 const EVICTION_PERCENT: u64 = 85;
+
+/// The limit of the cached values without `CACHE_MEMORY_BYTES`, because they always grow to it.
+pub(crate) const CACHED_BYTES: u64 = 256 << 20;
 
 /// Returns the size of the allocation for `bytes` bytes, assuming four size classes per power of
 /// two. The cache uses this to decide which writes fit, so changing it requires a new format.
@@ -44,34 +47,34 @@ fn data_budget(budget: u64) -> u64 {
     percent_of(budget - RESERVE.min(budget / 2), 80)
 }
 
-/// The part of a node's memory budget that is assigned to one role.
+/// Returns the size limit of the replicated state of the role in `config`, or `None` if it is
+/// unlimited.
+pub fn state_limit(config: &NodeConfig) -> Option<u64> {
+    let all = data_budget(config.limits.memory_bytes?);
+    Some(match config.role {
+        _ if !config.has_all_roles => all,
+        Role::Lock => percent_of(all, 20),
+        Role::Queue | Role::Cache => percent_of(all, 40),
+    })
+}
+
+/// The configured limits of the cache in bytes, which [`Usage::cache_key_limit`] caps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Share {
-    /// The size limit of the role's replicated state, or `None` if it is unlimited.
-    pub state: Option<u64>,
-    /// The cache settings, scaled down to fit the budget.
-    pub cache: CacheConfig,
+pub struct CacheLimits {
+    /// The limit of all keys.
+    pub all: u64,
+    /// The limit of the cached values.
+    pub cached: u64,
 }
 
-impl Share {
-    /// Computes the memory share of the role in `config`.
-    pub fn for_role(config: &NodeConfig) -> Self {
-        let Some(all) = config.limits.memory_bytes.map(data_budget) else {
-            return Self { state: None, cache: config.cache };
-        };
-        let own = match config.role {
-            _ if !config.has_all_roles => all,
-            Role::Lock => percent_of(all, 20),
-            Role::Queue | Role::Cache => percent_of(all, 40),
-        };
-        Self { state: Some(own), cache: fit_cache(config.cache, own) }
+impl CacheLimits {
+    /// Reads the limits from a node's settings. By default, data may take all that the budget allows.
+    pub fn of(config: &NodeConfig) -> Self {
+        let cached = config.cache.memory_bytes.unwrap_or(CACHED_BYTES);
+        let follows_budget =
+            config.cache.memory_bytes.is_none() && config.limits.memory_bytes.is_some();
+        Self { all: if follows_budget { u64::MAX } else { cached }, cached }
     }
-}
-
-/// Limits the keys to the part of `budget` at which the cache evicts.
-fn fit_cache(configured: CacheConfig, budget: u64) -> CacheConfig {
-    let memory_bytes = configured.memory_bytes.min(percent_of(budget, EVICTION_PERCENT).max(1));
-    CacheConfig { memory_bytes, ..configured }
 }
 
 /// The size of a replicated state, which is the same on all members, and the limits that apply to
@@ -217,9 +220,9 @@ mod tests {
 
     #[test]
     fn cache_is_scaled_down_only_if_needed_and_evicts_before_a_warning() {
-        let asked = CacheConfig::default();
-        assert_eq!(fit_cache(asked, 4_096 * MIB), asked);
-        let keys = fit_cache(asked, 266 * MIB).memory_bytes;
+        let limit = |budget| Usage::new(0, budget, std::iter::empty()).cache_key_limit(256 * MIB);
+        assert_eq!(limit(4_096 * MIB), 256 * MIB);
+        let keys = limit(266 * MIB);
         assert_eq!(keys / MIB, 226);
         assert_eq!(Usage::new(keys, 266 * MIB, std::iter::empty()).shortage(), None);
     }

@@ -101,8 +101,6 @@ check_ids! {
     ClientRequests = "DS-WRITE-007",
     CacheSpace = "DS-WRITE-008",
     CachePolicy = "DS-WRITE-009",
-    CacheCounters = "DS-WRITE-010",
-    CacheCollections = "DS-WRITE-011",
     QueueCounts = "DS-QUEUE-001",
     JobsDelivered = "DS-WORK-001",
     QueueFull = "DS-WORK-002",

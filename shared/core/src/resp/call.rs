@@ -100,7 +100,7 @@ impl Call {
         }
     }
 
-    /// Returns the call that evicts the values that this one outdates, if there are any.
+    /// Returns the call that evicts the cached values that this one outdates, if there are any.
     pub fn eviction(&self) -> Option<Self> {
         self.command.eviction(self.db, &self.arguments())
     }

@@ -37,8 +37,17 @@ pub(super) const FAMILIES: &[&[Command]] = &[
     publish::ROWS,
 ];
 /// The rows of the commands that only nodes send.
-pub(super) const INTERNAL: &[Command] =
-    &[keys::EVICT, keys::PAGE, keys::COUNT, scripts::EXISTS, scripts::WITHHELD];
+pub(super) const INTERNAL: &[Command] = &[
+    keys::EVICT,
+    keys::PAGE,
+    keys::COUNT,
+    scripts::EXISTS,
+    scripts::WITHHELD,
+    blocking::POP,
+    blocking::CONFIRM,
+    blocking::RETURN,
+    blocking::WORKER,
+];
 
 /// The arguments of a command, after its name.
 pub(crate) type Arguments<'a> = &'a [&'a [u8]];

@@ -50,7 +50,7 @@ pub struct About<'a> {
 
 /// Returns the Redis eviction policy that is closest to how the store treats a database.
 fn redis_eviction_policy(usage: &Usage, db: u8) -> &'static str {
-    let evicts = usage.policy == Policy::Evict && usage.exempt().all(|exempt| exempt != db);
+    let evicts = usage.policy == Policy::Evict && usage.undeclared_databases >> db & 1 == 0;
     if evicts { "allkeys-lfu" } else { "noeviction" }
 }
 
@@ -64,6 +64,11 @@ fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
 /// Returns whether the reply to `INFO` for these sections needs the usage of the backing store.
 pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
     ["memory", "stats", "keyspace"].iter().any(|section| is_wanted(section, wanted))
+}
+
+/// Returns whether the reply to `INFO` for these sections has the numbers of keys.
+pub fn counts_keys(wanted: &[Vec<u8>]) -> bool {
+    is_wanted("keyspace", wanted)
 }
 
 fn format_server_section(about: &About<'_>) -> String {
@@ -93,10 +98,12 @@ fn format_memory_section(usage: &Usage, db: u8) -> String {
     let (used, limit) = (usage.size.bytes, usage.size.limit);
     format!(
         "used_memory:{used}\nused_memory_human:{}\nmaxmemory:{limit}\nmaxmemory_human:{}\n\
-         maxmemory_policy:{}\n",
+         maxmemory_policy:{}\nused_memory_data:{}\nused_memory_cached:{}\n",
         format_size(used),
         format_size(limit),
-        redis_eviction_policy(usage, db)
+        redis_eviction_policy(usage, db),
+        usage.kept_bytes(),
+        usage.cached_bytes()
     )
 }
 

@@ -3,7 +3,7 @@
 //! In database 0, a key that the cache accepts is stored unchanged, unless it begins with `~`.
 //! Other text keys become `~DB:KEY`. All remaining keys become `~DB=` and their bytes in
 //! hexadecimal, which preserves their order and their prefixes. A key whose name would be too long
-//! is shortened to a prefix, `#` and the key's SHA-256.
+//! is shortened to a prefix, `#` and the key's SHA-256, and its record keeps the whole name.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -66,6 +66,12 @@ pub fn encode_cache_key(db: u8, key: &[u8]) -> Result<Key, Reply> {
     to_cache_key(db, key).or_else(shortened).ok_or_else(key_too_long)
 }
 
+/// Returns whether `key` is the shortened form of the Redis key `name`.
+pub(crate) fn is_shortened(name: &[u8], key: &Key) -> bool {
+    name.len() > KEPT_BYTES / 2
+        && decode_cache_key(key.as_str()).is_some_and(|(_, it)| *it != *name)
+}
+
 pub(super) fn key_too_long() -> Reply {
     Reply::refusal(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"))
 }
@@ -113,11 +119,11 @@ pub fn decode_cache_key(name: &str) -> Option<(u8, Cow<'_, [u8]>)> {
 /// Returns sorted, non-overlapping prefixes of cache keys that cover all Redis keys of database
 /// `db` that start with `begin`.
 pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
-    // A prefix may end within a character.
+    // A shortened key has only this much of its name, and a prefix may end within a character.
+    let begin = begin.get(..KEPT_BYTES / 2).unwrap_or(begin);
     let text = begin.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let of_texts = cache_key_for_text(db, text, &mut String::new()).to_owned();
     let mut all = vec![of_texts, cache_key_for_bytes(db, begin)];
-    all.retain(|prefix| prefix.len() <= KEY_MAX);
     all.sort_unstable();
     all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
     all

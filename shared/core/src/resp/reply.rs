@@ -76,6 +76,14 @@ impl Reply {
     /// The `OK` status.
     pub const OK: Self = Self::Ok;
 
+    /// Returns whether the reply has a value or an element, rather than only numbers and statuses.
+    pub(crate) fn has_data(&self) -> bool {
+        if let Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Pairs(all) = self {
+            return all.iter().any(Self::has_data);
+        }
+        matches!(self, Self::Bulk(_))
+    }
+
     /// Creates a status other than `OK`.
     pub const fn status(text: &'static str) -> Self {
         Self::Status(Cow::Borrowed(text))
@@ -374,17 +382,18 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let full = |why: &str| Self::Full(why.to_owned());
         match refusal {
-            Refusal::Full { .. } | Refusal::NoRoom(_) => full(MAXMEMORY),
-            Refusal::PinsFull => full(&format!(
-                "{MAXMEMORY} Keys that look like locks, such as small values set with NX, are never evicted and have used up their share: raise CACHE_MEMORY_BYTES, or run `dsctl doctor cluster health`"
+            Refusal::Full { .. } => full(&format!(
+                "{MAXMEMORY} The policy is to evict nothing: see `dsctl cache policy`"
             )),
+            Refusal::NoRoom(_)
+            | Refusal::PinsFull
+            | Refusal::LastingFull
+            | Refusal::ExemptFull(_) => {
+                full(&format!("{MAXMEMORY} {}", crate::cache::eviction::FULL_OF_DATA))
+            }
             Refusal::NodesFull => full(
                 "the disks or the memory of the nodes are nearly full: run `dsctl doctor cluster health`",
             ),
-            Refusal::LastingFull => full(
-                "counters and NX keys without a time to live have used up their share of 'maxmemory': give such keys a time to live",
-            ),
-            Refusal::ExemptFull(key) => full(&crate::cache::exempt::full_message(key.as_ref())),
             Refusal::TooManyRequests | Refusal::Expired => Self::OutOfMemory,
             Refusal::RepliesTooLong => Self::TooLong(crate::cache::keyspace::REPLIES_MAX),
             Refusal::Aborted(why) => Self::Refused(format!("command not executed: {why}")),

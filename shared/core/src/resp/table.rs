@@ -254,7 +254,7 @@ impl Command {
         fixed.chain(counted.unwrap_or_default()).copied().collect()
     }
 
-    /// Returns the call that evicts the values that this command outdates, if there are any.
+    /// Returns the call that evicts the cached values that this command outdates, if there are any.
     pub fn eviction(&self, db: u8, arguments: &[&[u8]]) -> Option<Call> {
         let mut words = self.key_names(arguments);
         words.retain(|name| name.len() <= super::keys::LONG_KEY_MAX);
@@ -286,7 +286,8 @@ impl Command {
     /// Returns a `NOPERM` reply if the command needs a higher right.
     pub fn allow(&self, has: Right) -> Result<(), Reply> {
         let needs = match self.kind {
-            Kind::Entry | Kind::Other | Kind::Read => Right::Reader,
+            Kind::Entry => Right::Monitor,
+            Kind::Other | Kind::Read => Right::Reader,
             Kind::Write => Right::Writer,
             Kind::Flush => Right::Admin,
         };

@@ -188,6 +188,9 @@ pub struct UsageReport {
     pub prefixes: Vec<PrefixUsage>,
     pub keys: Vec<LargeKey>,
     pub scripts: Vec<ScriptUsage>,
+    /// The Redis databases with the bytes of their data, the largest first.
+    #[record(tag = 1, since = 8)]
+    pub databases: Vec<(u8, u64)>,
 }
 
 impl UsageReport {
@@ -202,6 +205,9 @@ impl UsageReport {
             // Every replica has the same keys.
             if all.prefixes.is_empty() {
                 all.prefixes = report.prefixes;
+            }
+            if all.databases.is_empty() {
+                all.databases = report.databases;
             }
         }
         merge(

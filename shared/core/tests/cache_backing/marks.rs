@@ -31,11 +31,10 @@ fn set(expiry: Expiry, fence: Option<u64>) -> Edit {
     Edit { expiry, fence, ..Edit::new(EditKind::Set(value("1", &[]))) }
 }
 
-/// Evicts all evictable keys. The result contains their number.
-fn evict_all(bench: &mut Bench) -> CommandResult {
-    let QueryResult::Sample(all) = bench.run_query(&Query::Sample(vec![(0, 100)])) else {
-        panic!()
-    };
+/// Asks the machine to evict all keys. The result has the number of those without a pin.
+pub(super) fn evict_all(bench: &mut Bench) -> CommandResult {
+    let query = Query::Keys { of: Selector::Prefix(String::new()), after: None, limit: 100 };
+    let QueryResult::Keys { keys: all, .. } = bench.run_query(&query) else { panic!() };
     let keys = all.into_iter().map(|one| (one.key, one.version)).collect();
     bench.run(Command::Evict { by: Writer::Home(1), keys })
 }

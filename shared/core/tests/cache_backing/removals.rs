@@ -64,6 +64,11 @@ fn absolute_expiry_follows_the_wall_clock_after_a_restore() {
     }
 }
 
+fn keeps_all_keys(bench: &mut Bench) -> bool {
+    bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
+    super::marks::evict_all(bench) == CommandResult::Evicted(0)
+}
+
 #[test]
 fn unconditional_write_unpins_a_key_from_format_4_on() {
     for (format, condition, stays) in
@@ -74,7 +79,7 @@ fn unconditional_write_unpins_a_key_from_format_4_on() {
         for condition in [Condition::Absent, condition] {
             change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
         }
-        assert_eq!(bench.machine.usage(0).pinned_bytes > 0, stays, "{format}, {condition:?}");
+        assert_eq!(keeps_all_keys(&mut bench), stays, "{format}, {condition:?}");
     }
 }
 
@@ -92,7 +97,7 @@ fn locks_are_pinned_for_any_ttl_but_django_sessions_are_not() {
         bench.machine.set_format(Format(format));
         let take = set(value("1", &[]), Condition::Absent, Some(ttl_ms));
         bench.run(write_command(key, Writer::Home(1), 1, take));
-        assert_eq!(bench.machine.usage(0).pinned_bytes > 0, is_pinned, "{format}, {key}, {ttl_ms}");
+        assert_eq!(keeps_all_keys(&mut bench), is_pinned, "{format}, {key}, {ttl_ms}");
     }
 }
 

@@ -209,9 +209,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Write,
         57,
         "the cache has free space or can evict keys",
-        "The cache is nearly full and cannot evict: its policy is to refuse writes, or pinned \
-         keys (small values set with NX and a TTL) and fences use half of it. \
-         `dsctl cache policy` shows the figures.",
+        "Data takes 80 % of the cache or more. It is never evicted, so writes are refused from \
+         95 %. The finding names the largest databases and prefixes, and `dsctl cache policy` shows \
+         the figures.",
     ),
     define_check(
         CheckId::CachePolicy,
@@ -220,25 +220,6 @@ pub(super) const CHECKS: &[Entry] = &[
         "an upgraded cache has been given a policy",
         "A cache from before format 3 refuses writes when it is full, and counts less memory than \
          it uses, until `dsctl cache set-policy` is run.",
-    ),
-    define_check(
-        CheckId::CacheCounters,
-        Write,
-        57,
-        "the cache has room for more counters",
-        "Counters and small NX values without a time to live are never evicted, and may use half \
-         of an evicting cache. They use 40 % or more, so new ones are refused now or soon. The \
-         finding names their most common prefixes.",
-    ),
-    define_check(
-        CheckId::CacheCollections,
-        Write,
-        57,
-        "Redis databases with collections have room to grow",
-        "Nothing is evicted from a Redis database that holds a collection without a time to live, \
-         because it may be a job queue. Such databases and the pinned keys use 80 % of the cache or \
-         more, and at 90 % these databases cannot grow. The finding names a collection of each. \
-         Keep cached values in another database.",
     ),
     define_check(
         CheckId::QueueCounts,

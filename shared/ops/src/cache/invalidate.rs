@@ -27,7 +27,7 @@ pub struct Invalidate {
     /// Keys that have this tag
     #[arg(long, value_name = "TAG", value_parser = parse::name)]
     tag: Option<Tag>,
-    /// All keys
+    /// All keys; dsctl asks first if there is data among them
     #[arg(long, conflicts_with = "tag")]
     pub all: bool,
 }

@@ -56,7 +56,7 @@ macro_rules! cache_verbs {
             Inspect    derived  derived  Reads     Free;
             Stats      own      derived  Reads     Unnamed;
             Policy     derived  derived  Reads     Unnamed;
-            SetPolicy  derived  derived  Changes   Unnamed;
+            SetPolicy  own      derived  Changes   Unnamed;
             Import     derived  derived  Changes   Unnamed;
             SkipImport none     derived  Changes   Unnamed;
             ClearFence derived  derived  Changes   Free;

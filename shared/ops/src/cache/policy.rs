@@ -3,19 +3,21 @@
 use clap::{Args, ValueEnum};
 use dsync::api::{CacheReply, CacheRequest};
 use dsync::cache::Usage;
+use dsync_core::Code;
 use dsync_core::cache::eviction;
+use dsync_core::cache::places::Places;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::send_request;
 use crate::parameters::word_parameters;
-use crate::view::{Look, View};
+use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 
 /// Show how full the cache is, and what it does when it is full
 ///
-/// Two kinds of keys are never evicted: locks, fences and counters without a time to live (PINNED),
-/// and all keys of a Redis database that holds a collection without a time to live (EXEMPT).
+/// Only cached values are evicted: those of a plain `cache set` or a load, and all keys in the
+/// databases and prefixes that `cache set-policy` has declared. All other keys are data.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache policy")]
 pub struct Policy;
@@ -37,16 +39,28 @@ impl Operation for Policy {
     type Answer = CacheUsage;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheUsage> {
-        Ok(CacheUsage::from_usage(&Self::fetch(backend).await?))
+        let usage = CacheUsage::from_usage(&Self::fetch(backend).await?);
+        let read =
+            |it| if let CacheReply::Places(all, limit) = it { Some((all, limit)) } else { None };
+        match send_request(backend, CacheRequest::Places, read).await.map(|served| served.reply) {
+            Ok((places, limit)) => {
+                Ok(CacheUsage { cached_bytes_max: Some(limit), ..usage.with_places(places) })
+            }
+            // A token with a prefix may not see them, and a node of format 7 has none.
+            Err(error) if matches!(error.fault.code, Code::Denied | Code::Incompatible) => {
+                Ok(usage)
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
 /// What a full cache does.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Choice {
-    /// Evict the keys that are read least
+    /// Evict the cached values that are read least
     Evict,
-    /// Refuse writes
+    /// Evict nothing
     Refuse,
     /// The initial policy of an upgraded cache; it cannot be set again
     Legacy,
@@ -56,14 +70,39 @@ word_parameters!(Choice);
 
 /// Set what the cache does when it is full
 ///
-/// The policy is stored in the cluster. With evict, keys go at once if they take more than
-/// the limit: `dsctl cache policy` shows what they take as COUNTED.
+/// The policy is stored in the cluster. With evict, --db and --prefix declare where every key is a
+/// cached value, also a lock or a list of jobs. They replace the earlier declaration and `CACHE_EVICT`.
 #[derive(Debug, Args, Parameters)]
-#[command(before_help = "Example:\n  dsctl cache set-policy evict")]
+#[command(before_help = "Example:\n  dsctl cache set-policy evict --db 1 --prefix pages/")]
 pub struct SetPolicy {
     /// The policy
     #[arg(value_enum)]
     policy: Choice,
+    /// A Redis database that holds only a cache; can be repeated
+    #[arg(long, value_name = "N")]
+    db: Vec<String>,
+    /// A prefix that only cached values have; can be repeated
+    #[arg(long, value_name = "TEXT")]
+    prefix: Vec<String>,
+}
+
+impl SetPolicy {
+    /// Returns the places that the verb declares.
+    ///
+    /// # Errors
+    /// A place is invalid, or the policy is not evict.
+    pub fn places(&self) -> Result<Places> {
+        let number = |text: &String| {
+            text.parse()
+                .map_err(|_| Error::usage(format!("{text:?} is not the number of a database")))
+        };
+        let databases = self.db.iter().map(number).collect::<Result<_>>()?;
+        let places = Places { databases, prefixes: self.prefix.iter().cloned().collect() };
+        if !places.is_empty() && !matches!(self.policy, Choice::Evict) {
+            return Err(Error::usage("only the policy evict takes databases and prefixes"));
+        }
+        places.check().map_err(Error::usage).and(Ok(places))
+    }
 }
 
 impl Operation for SetPolicy {
@@ -71,6 +110,12 @@ impl Operation for SetPolicy {
     type Answer = CacheUsage;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheUsage> {
+        let places = self.places()?;
+        if !places.is_empty() {
+            let request = CacheRequest::Declare(places.clone());
+            let usage = send_request(backend, request, extract_usage).await?.reply;
+            return Ok(CacheUsage::from_usage(&usage).with_places(places));
+        }
         let policy = match self.policy {
             Choice::Evict => eviction::Policy::Evict,
             Choice::Refuse => eviction::Policy::Refuse,
@@ -106,14 +151,19 @@ pub struct CacheUsage {
     percent: Option<u64>,
     /// Memory used by keys, fences and loads. This differs from `bytes` only with `legacy`.
     counted_bytes: u64,
-    /// Memory that cannot be evicted: fences, loads in progress, and small expiring keys that a
-    /// client may be using as locks.
-    pinned_bytes: u64,
-    /// Memory of the other keys that cannot be evicted, because their Redis database holds a
-    /// collection without a time to live.
-    exempt_bytes: u64,
-    /// The numbers of those databases.
-    exempt_databases: Vec<u8>,
+    /// The part of `counted_bytes` that is never evicted.
+    data_bytes: u64,
+    /// The part of `counted_bytes` that cached values take.
+    cached_bytes: u64,
+    /// The limit of the cached values. Only `cache policy` has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cached_bytes_max: Option<u64>,
+    /// The Redis databases in which every key is a cached value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    databases: Option<Vec<u8>>,
+    /// The prefixes with which every key is a cached value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefixes: Option<Vec<String>>,
     /// Number of keys that were evicted so far.
     evicted: u64,
 }
@@ -128,10 +178,20 @@ impl CacheUsage {
             bytes_max: usage.size.limit,
             percent: usage.percent(),
             counted_bytes: usage.counted_bytes,
-            pinned_bytes: usage.pinned_bytes,
-            exempt_bytes: usage.exempt_bytes,
-            exempt_databases: usage.exempt().collect(),
+            data_bytes: usage.kept_bytes(),
+            cached_bytes: usage.cached_bytes(),
+            cached_bytes_max: None,
+            databases: None,
+            prefixes: None,
             evicted: usage.evicted,
+        }
+    }
+
+    fn with_places(self, Places { databases, prefixes }: Places) -> Self {
+        Self {
+            databases: Some(Vec::from_iter(databases)),
+            prefixes: Some(Vec::from_iter(prefixes)),
+            ..self
         }
     }
 }
@@ -141,17 +201,14 @@ impl Answer for CacheUsage {
 
     fn view(&self) -> View {
         let columns = "POLICY:policy,KEYS:keys,BYTES:bytes,LIMIT:bytes_max,FULL %:percent,\
-                       COUNTED:counted_bytes,PINNED:pinned_bytes,EVICTED:evicted,\
-                       EXEMPT:exempt_bytes";
+                       COUNTED:counted_bytes,DATA:data_bytes,EVICTED:evicted,CACHED:cached_bytes";
         let view = View::from(self.document()).with_column_table(columns).with_name_field("policy");
-        if self.exempt_databases.is_empty() {
-            return view.style_columns("EXEMPT", Look::Hidden);
+        let databases = self.databases.iter().flatten().map(|db| format!("database {db}"));
+        let prefixes = self.prefixes.iter().flatten().map(|prefix| format!("prefix {prefix:?}"));
+        let places: Vec<_> = databases.chain(prefixes).collect();
+        if places.is_empty() {
+            return view;
         }
-        let numbers: Vec<_> = self.exempt_databases.iter().map(u8::to_string).collect();
-        view.note(format!(
-            "nothing is evicted from the Redis databases that hold a collection without a time to \
-             live: {}",
-            numbers.join(", ")
-        ))
+        view.note(format!("every key is a cached value in {}", places.join(", ")))
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{Explain, Explained, NodeInfo};
+use dsync_core::Code;
 use dsync_core::node::Role;
 use dsync_core::work::Survey;
 use dsync_doctor::WorkObservation;
@@ -37,7 +38,11 @@ async fn run_survey_with_timeout(
     let Ok(found) = tokio::time::timeout(SURVEY_TIMEOUT, survey).await else {
         return Some(Err("the request timed out".to_owned()));
     };
-    Some(found.map_err(|error| error.into_fault().message))
+    match found.map_err(Error::into_fault) {
+        // A monitor may not see queues and locks.
+        Err(fault) if fault.code == Code::Denied => None,
+        found => Some(found.map_err(|fault| fault.message)),
+    }
 }
 
 async fn find_stuck_queues(backend: &dyn Backend) -> Result<Survey> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::{Outcome, Value};
+use dsync_core::cache::places::Places;
 use dsync_core::public_api::cache::{LongKeyView, Policy, Selector, Usage};
 use serde::{Deserialize, Serialize};
 
@@ -47,14 +48,21 @@ pub enum CacheRequest {
     /// `CacheReply::Statistics`.
     #[doc(hidden)]
     Statistics,
-    /// Returns the most common prefixes of the pinned keys that have no time to live. The reply is
-    /// `CacheReply::Prefixes`.
+    /// A request of format 7, whose number is not reused.
     #[doc(hidden)]
     LastingPrefixes,
-    /// Returns the Redis databases that are exempt from eviction, each with a collection that makes
-    /// it so. The reply is `CacheReply::Collections`.
+    /// The same.
     #[doc(hidden)]
     ExemptingCollections,
+    /// Returns the places that hold only cached values. The reply is `CacheReply::Places`.
+    #[doc(hidden)]
+    Places,
+    /// Sets the policy to evict, and replaces those places. The reply is [`CacheReply::Usage`].
+    #[doc(hidden)]
+    Declare(#[doc(hidden)] Places),
+    /// Counts the keys in some places. The reply is `CacheReply::Census`.
+    #[doc(hidden)]
+    Census(#[doc(hidden)] Places),
 }
 
 /// Replies of the cache service.
@@ -103,15 +111,21 @@ pub enum CacheReply {
     /// Reply to `Statistics`.
     #[doc(hidden)]
     Statistics(#[doc(hidden)] Box<dsync_core::cache::statistics::Statistics>),
-    /// Reply to `LastingPrefixes`.
+    /// A reply of format 7, whose number is not reused.
     #[doc(hidden)]
-    Prefixes(#[doc(hidden)] Vec<dsync_core::cache::statistics::CommonPrefix>),
+    Prefixes,
     /// Reply to `KeyRequest::Elements`.
     #[doc(hidden)]
     Elements(#[doc(hidden)] dsync_core::cache::elements::Contents),
-    /// Reply to `ExemptingCollections`.
+    /// A reply of format 7, whose number is not reused.
     #[doc(hidden)]
-    Collections(#[doc(hidden)] Vec<(u8, dsync_core::cache::op::Key)>),
+    Collections,
+    /// Reply to `Places`: the places, and the limit of the cached values in bytes.
+    #[doc(hidden)]
+    Places(#[doc(hidden)] Places, #[doc(hidden)] u64),
+    /// Reply to `Census`.
+    #[doc(hidden)]
+    Census(#[doc(hidden)] Box<dsync_core::cache::statistics::Census>),
 }
 
 /// The result of a read.

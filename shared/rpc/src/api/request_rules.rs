@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use dsync_core::access::ClusterTokens;
-use dsync_core::access::Right::{self, Admin, Reader, Writer};
+use dsync_core::access::Right::{self, Admin, Monitor, Reader, Writer};
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::stream::Transaction;
+use dsync_core::compat::format::{Introduced as _, Rule};
 use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::spec::Idempotency::{
     self, Deduplicated, Idempotent, NotIdempotent, ReadOnly,
@@ -25,6 +27,11 @@ use super::{
 /// Returns the spec of a read-only request that needs only the reader right.
 const fn read_only_spec(name: &'static str, kind: Kind) -> Spec {
     Spec::new(name, Reader, kind, ReadOnly)
+}
+
+/// Returns the spec of a request that shows the health of nodes, and no data.
+const fn health_spec(name: &'static str, kind: Kind) -> Spec {
+    Spec::new(name, Monitor, kind, ReadOnly)
 }
 
 impl ServiceRequest for LockRequest {
@@ -105,11 +112,11 @@ impl ServiceRequest for AdminRequest {
             Spec::new(name, right, Kind::Admin, idempotency)
         }
         match self {
-            Self::Ping => read_only_spec("ping", Kind::Admin),
-            Self::NodeInfo => read_only_spec("node info", Kind::Admin),
-            Self::Directory => read_only_spec("node directory", Kind::Admin),
-            Self::RaftStatus => read_only_spec("raft status", Kind::Admin),
-            Self::Formats => read_only_spec("cluster upgrade", Kind::Admin),
+            Self::Ping => health_spec("ping", Kind::Admin),
+            Self::NodeInfo => health_spec("node info", Kind::Admin),
+            Self::Directory => health_spec("node directory", Kind::Admin),
+            Self::RaftStatus => health_spec("raft status", Kind::Admin),
+            Self::Formats => health_spec("cluster upgrade", Kind::Admin),
             // This is a long poll, so its latency is recorded separately from other admin requests.
             Self::Logs { .. } => read_only_spec("logs", Kind::Events),
             Self::Surroundings { writes: false } => {
@@ -148,7 +155,7 @@ impl ServiceRequest for AdminRequest {
             Self::Tokens(_) => spec("token", Admin, Idempotent).slow(),
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent),
-            Self::Members(MemberRequest::Show) => read_only_spec("cluster members", Kind::Admin),
+            Self::Members(MemberRequest::Show) => health_spec("cluster members", Kind::Admin),
             Self::Members(MemberRequest::Add(_)) => spec("cluster add", Admin, NotIdempotent),
             Self::Members(MemberRequest::Remove(_)) => spec("cluster remove", Admin, NotIdempotent),
         }
@@ -325,14 +332,19 @@ impl ServiceRequest for CacheRequest {
                 // The request is slow, because the keys are deleted one by one.
                 Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN)).slow()
             }
-            Self::Stats => read_only_spec("cache stats", Kind::LookAtCache),
-            Self::View => read_only_spec("cache view", Kind::LookAtCache),
+            Self::Stats => health_spec("cache stats", Kind::LookAtCache),
+            Self::View => health_spec("cache view", Kind::LookAtCache),
             Self::Key(request) => key_request_spec(request),
             Self::Usage => read_only_spec("cache policy", Kind::LookAtCache),
             Self::SetPolicy(_) => Spec::new("cache set-policy", Admin, Kind::Change, Idempotent),
             Self::Statistics => read_only_spec("cache statistics", Kind::LookAtCache),
-            Self::LastingPrefixes => read_only_spec("cache prefixes", Kind::LookAtCache),
-            Self::ExemptingCollections => read_only_spec("cache collections", Kind::LookAtCache),
+            Self::LastingPrefixes | Self::ExemptingCollections => KEYS,
+            Self::Places => Spec { since: Rule::DeclaredPlaces.since(), ..Self::Usage.spec() },
+            Self::Declare(_) => Spec {
+                since: Rule::DeclaredPlaces.since(),
+                ..Self::SetPolicy(Policy::Evict).spec()
+            },
+            Self::Census(_) => Spec { since: Rule::DeclaredPlaces.since(), ..KEYS.slow() },
             Self::Import => read_only_spec("cache import", Kind::LookAtCache),
             Self::SkipImport => Spec::new("cache import --skip", Admin, Kind::Change, Idempotent),
         }
@@ -350,6 +362,9 @@ impl ServiceRequest for CacheRequest {
     fn audit_subject(&self) -> Option<String> {
         if let Self::SetPolicy(policy) = self {
             return Some(policy.as_str().to_owned());
+        }
+        if let Self::Declare(places) = self {
+            return Some(format!("evict {places}"));
         }
         let Self::Key(KeyRequest::ClearFence { key }) = self else { return None };
         Some(key.to_string())

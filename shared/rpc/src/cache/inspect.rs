@@ -94,7 +94,8 @@ impl CacheClient {
         self.request_usage(CacheRequest::Usage).await
     }
 
-    /// Sets the policy that applies when the cache is full. Requires admin rights.
+    /// Sets the policy that applies when the cache is full. `Evict` also withdraws the databases and
+    /// prefixes that were declared as cached. Requires admin rights.
     ///
     /// # Errors
     /// See [`CacheClient`].

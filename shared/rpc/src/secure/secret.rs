@@ -225,7 +225,8 @@ mod tests {
         let secret = ClusterSecret::new([7; 32]);
         let again = ClusterSecret::parse(&format!(" {}\n", secret.print())).unwrap();
         assert_eq!(secret, again);
-        let tokens = Right::ALL.map(|right| secret.token(right).expose().to_owned());
+        let tokens = [Right::Reader, Right::Writer, Right::Admin]
+            .map(|right| secret.token(right).expose().to_owned());
         assert_eq!(
             tokens,
             [

@@ -19,6 +19,7 @@ fn wrong_values(key: Key) -> Vec<&'static str> {
         Key::RedisPort => return vec!["?", "1"],
         Key::RedisTls => return vec!["?", "true"],
         Key::RedisSentinels | Key::RedisCluster => return vec!["?", "127.0.0.1:1"],
+        Key::CacheEvict => "16",
         Key::LogLevel => "dsd=loud",
         _ => "?",
     };
@@ -26,7 +27,7 @@ fn wrong_values(key: Key) -> Vec<&'static str> {
         _ if key.agreement() != Agreement::Equal => return vec![refused],
         // Switching to another store would leave its files behind for later cases.
         Key::Store => return vec![refused],
-        Key::RedisDb | Key::LockDelayMs => "3",
+        Key::RedisDb | Key::LockDelayMs | Key::CacheEvict => "3",
         Key::RedisAllowUnsafe => "true",
         Key::Http => "false",
         Key::RaftHeartbeatMs => "50",

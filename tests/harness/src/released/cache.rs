@@ -2,7 +2,6 @@
 
 mod collections;
 mod ordered;
-mod pins;
 
 use std::collections::VecDeque;
 
@@ -12,6 +11,7 @@ use dsync_core::cache::executor::{self, Answers, Input, Pace, Proposal};
 use dsync_core::cache::import::{Change, Phase, Step};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Outcome};
+use dsync_core::cache::places::Places;
 use dsync_core::cache::stream::{BatchResult, Request, SenderId, Write, WriteBatch, WriteResult};
 use dsync_core::compat::format::Format;
 use dsync_core::migrate::cache::{View, WritePayload, Writer};
@@ -25,7 +25,7 @@ use crate::cache::Random;
 // The variants after `never` occur only in the logs of formats 1 to 6, which are recorded already.
 // A refusal has no effect, so a later log holds nothing of it.
 variants! {
-    Command { , since 7: SetPolicy SetClock RecordLease Open Effects Import; never: Write Fence Replace TakeOver Evict Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval Batch }
+    Command { , since 7: SetPolicy SetClock RecordLease Open Effects Import, since 8: Declare; never: Write Fence Replace TakeOver Evict Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval Batch }
     CommandResult { , since 7: Is Evicted Claimed Applied Executed; never: Written Fenced Full NoRoom Batch }
     Action { , since 7: Set Delete Increment Edit }
     Condition { , since 7: Always Absent Present Version }
@@ -107,10 +107,6 @@ impl Source for Values {
         }
     }
 
-    fn exercise_format_5(script: &mut Script<'_, BackingMachine>) {
-        pins::fill_with_locks(script);
-    }
-
     fn exercise_format_7(script: &mut Script<'_, BackingMachine>) {
         collections::run_commands(script);
     }
@@ -140,6 +136,10 @@ impl Values {
         }
         if self.random.chance(2) {
             commands.push(Command::SetClock(EPOCH_MS + self.random.below(2_000)));
+        }
+        if self.format > SEVENTH && self.random.chance(2) {
+            let list = self.random.pick(&["", "0", "1,a"]);
+            commands.push(Command::Declare(Places::parse(list).expect("the list is valid")));
         }
         let mut tasks: Vec<_> = commands.into_iter().map(Task::Log).collect();
         while self.random.chance(30) {
@@ -201,7 +201,7 @@ impl Values {
 /// Executes tasks as the leader does for an entry at this position.
 fn propose(machine: &BackingMachine, at: LogPosition, limit: u64, tasks: &[Task]) -> Proposal {
     let LogPosition { index: seed, term, t_ms: now_ms } = at;
-    let input = Input { term, now_ms, wall_ms: EPOCH_MS + now_ms, limit, is_full: false, seed };
+    let input = Input { term, now_ms, wall_ms: EPOCH_MS + now_ms, limit, seed, ..Input::default() };
     let (source, interpreter) = (executor::Source::Held(machine), dsd::script_interpreter());
     executor::execute_with_scripts(source, input, tasks, Pace::Slow, Some(&interpreter))
         .expect("only a quick run can be too slow")

@@ -50,7 +50,7 @@ pub trait Source {
     /// Adopts the clients of another cluster, whose backup has been restored.
     fn join(&mut self, _others: &Self) {}
     /// Exercises the rules of format 5 that random commands do not reliably reach.
-    fn exercise_format_5(script: &mut Script<'_, Self::Machine>);
+    fn exercise_format_5(_: &mut Script<'_, Self::Machine>) {}
     /// Exercises the rules of format 6 that random commands do not reliably reach.
     fn exercise_format_6(_script: &mut Script<'_, Self::Machine>) {}
     /// Exercises the rules of format 7 that random commands do not reliably reach.

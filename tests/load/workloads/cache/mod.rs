@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use self::impatient::Impatient;
 use crate::cache::journal::{Journal, Observed};
-use crate::cache::test_client::{CacheTestClient, set, set_if, set_with, set_with_ttl, text};
+use crate::cache::test_client::{CacheTestClient, set, set_if, set_with_ttl, text};
 
 /// The parameters of the random cache workload.
 #[derive(Debug, Clone, Copy)]
@@ -33,8 +33,8 @@ pub struct Mix {
     pub deletes: bool,
     /// The longest TTL that a value gets, or 0 if no value gets one.
     pub ttl_ms: u64,
-    /// Whether the store evicts. Keys may then disappear at any time, except for counters, which
-    /// have no time to live and are therefore pinned.
+    /// Whether the store evicts. The nodes must then declare the prefix `key`, so that all keys but
+    /// the counters may disappear at any time.
     pub evicts: bool,
     /// Clients also hang up, invalidate keys, and send bursts of changes.
     pub impatient: bool,
@@ -70,7 +70,6 @@ pub async fn work(
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
     let mut serial = 0_u64;
-    let mut is_pinned = vec![!mix.evicts; usize::try_from(mix.counters).expect("few")];
     for which in (0..mix.keys).filter(|_| mix.evicts) {
         work.journal.record(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
     }
@@ -90,10 +89,7 @@ pub async fn work(
             client.perform_random_action(&mut rng, which, serial).await;
             Vec::new()
         } else if counter {
-            let at = usize::try_from(which - mix.keys).expect("few");
-            let is_pinned = is_pinned.get_mut(at).expect("one of them");
-            *is_pinned = *is_pinned || pin_counter(user, &name).await;
-            if *is_pinned { increment(user, &name).await.into_iter().collect() } else { Vec::new() }
+            increment(user, &name).await.into_iter().collect()
         } else {
             serial += 1;
             let rest = 100 - mix.reads;
@@ -207,12 +203,6 @@ async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
         Err(Fault { effect: Effect::None, .. }) => None,
         Err(_) => Some(Observed::PerhapsDeleted),
     }
-}
-
-/// Makes sure that a counter exists. It has no time to live, so it is not evicted.
-async fn pin_counter(user: &CacheTestClient, name: &str) -> bool {
-    let done = user.apply_action(name, set_with("0", Condition::Absent, None)).await;
-    done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
 async fn increment(user: &CacheTestClient, name: &str) -> Option<Observed> {

@@ -99,7 +99,6 @@ pub async fn work(
 ) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 16);
     let client = format!("{NAME}-{number}");
-    let mut pinned = Vec::new();
     for serial in (0_u64..).take_while(|_| !work.stop.load(Ordering::Relaxed)) {
         let at = rng.random_range(0..connections.len());
         let user = connections.get_mut(at).expect("below the length");
@@ -128,14 +127,11 @@ pub async fn work(
             let ttl_ms = (mix.ttl_ms > 0).then(|| rng.random_range(1..=mix.ttl_ms));
             let change = Change::choose(&mut rng, ttl_ms, mix.deletes);
             change.execute(user, &name, value).await.into_iter().for_each(|seen| note(&name, seen));
-        } else if !mix.evicts || pinned.contains(&which) {
+        } else {
             increment(user, &name, rng.random())
                 .await
                 .into_iter()
                 .for_each(|seen| note(&name, seen));
-        } else if user.send::<Value>(&[&format!("SET {name} 0 NX")]).await.is_ok() {
-            // The counter has no time to live, so it is not evicted.
-            pinned.push(which);
         }
         let pause = rng.random_range(0..mix.pause_ms);
         sleep(Duration::from_millis(pause)).await;

@@ -2,23 +2,27 @@
 //!
 //! A pop sleeps until the node's replica shows an element, and then runs as an ordinary write. That
 //! write has no deadline, and its own task: if the client leaves, the task still learns the result,
-//! and pushes the elements back.
+//! and pushes the elements back. [`dsync_core::cache::pops`] specifies what happens if the node fails.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::{Rights, Transaction, Write, WriteResult};
-use dsync_core::resp::blocking::{BlockingPop, Probed};
+use dsync_core::cache::pops::{CONFIRM_AFTER, DELIVER_WITHIN_MS};
+use dsync_core::cache::stream::{PipelineId, Rights, Transaction, Write, WriteResult};
+use dsync_core::compat::format::Rule;
+use dsync_core::resp::blocking::{BlockingPop, Probed, Taken};
+use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
+use dsync_ops::human::millis;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{CUT_OFF, Cache, IMPORTING, STOPPING};
 use crate::roles::cache::backing::{Turn, Waiter};
-use crate::roles::cache::replica::NO_DEADLINE;
+use crate::roles::cache::replica::{NO_DEADLINE, NO_PIPELINE};
 use crate::task::spawn;
 
 /// How long a pop outlasts the node's availability. In total, it waits for a leader about as long
@@ -27,9 +31,8 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(8);
 /// How often a full cache may refuse the elements that are pushed back, and the pause in between.
 const PUSH_BACK_ATTEMPTS: usize = 60;
 const PUSH_BACK_PAUSE: Duration = Duration::from_secs(1);
-/// How long a stopping node accepts writes after a pop. Celery's worker records its job with a second
-/// command, and drops the job if that fails.
-const FOLLOW_UP_TIME: Duration = Duration::from_secs(1);
+/// A timer that is this late shows that the process was stopped.
+const FROZEN_MS: u64 = 500;
 
 /// Serves blocking pops on a cache node.
 #[derive(Debug)]
@@ -66,6 +69,7 @@ impl BlockingPops {
 
     /// Waits until the pop has taken elements or has timed out. The caller must have checked the
     /// client's right to write, and its prefixes. `stop` ends the wait, but not a pop in flight.
+    /// `pipeline` must be dropped when the connection ends.
     ///
     /// # Errors
     /// The node is stopping or cut off, or the cache has refused the pop.
@@ -76,6 +80,7 @@ impl BlockingPops {
         &self,
         pop: BlockingPop,
         rights: Rights,
+        pipeline: &Arc<PipelineId>,
         stop: &CancellationToken,
     ) -> Outcome {
         let cache = &*self.0;
@@ -97,7 +102,8 @@ impl BlockingPops {
             };
             let Some(turn) = turn else { break };
             let (caller, outcome) = oneshot::channel();
-            spawn(Arc::clone(&self.0).pop_for(caller, Arc::clone(&pop), rights.clone(), turn));
+            let client = (rights.clone(), Arc::downgrade(pipeline));
+            spawn(Arc::clone(&self.0).pop_for(caller, Arc::clone(&pop), client, turn));
             let popped = tokio::select! {
                 biased;
                 outcome = outcome => outcome.map_err(|_| stopping_failure())??,
@@ -122,7 +128,7 @@ impl Cache {
     /// Waits until the workers have had time to record what they popped. The node must be leaving,
     /// so that no more pops begin.
     pub(in crate::roles::cache) async fn wait_for_follow_ups_of_pops(&self) {
-        let remaining = || FOLLOW_UP_TIME.checked_sub(self.last_pop.lock().as_ref()?.elapsed());
+        let remaining = || CONFIRM_AFTER.checked_sub(self.last_pop.lock().as_ref()?.elapsed());
         while let Some(time) = remaining().filter(|time| !time.is_zero()) {
             sleep(time).await;
         }
@@ -162,7 +168,7 @@ impl Cache {
         }
     }
 
-    async fn wait_until_stable_is_applied(&self) {
+    pub(super) async fn wait_until_stable_is_applied(&self) {
         let stable = self.backing.stable.known();
         let mut applied = self.backing.engine().watch_applied();
         drop(applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= stable)).await);
@@ -184,37 +190,46 @@ impl Cache {
         self: Arc<Self>,
         mut caller: oneshot::Sender<Outcome>,
         pop: Arc<BlockingPop>,
-        rights: Rights,
+        (rights, connection): (Rights, Weak<PipelineId>),
         mut turn: Turn,
     ) {
         turn.begin().await;
         *self.last_pop.lock() = Some(Instant::now());
         // The permit makes a stopping node wait for the pop, and for its elements to be pushed back.
         let Ok(_permit) = self.writes.try_acquire() else { return };
-        let write = |transaction: Transaction| {
-            Write::Transaction(Transaction { rights: rights.clone(), ..transaction })
-        };
+        let Some(pipeline) = connection.upgrade().map(|id| *id) else { return };
+        let write =
+            |transaction| Write::Transaction(Transaction { rights: rights.clone(), ..transaction });
         super::increment_counter(&self.counters.writes);
-        let submitted = self.replica.submit_without_deadline(write(pop.attempt()));
+        let is_provisional =
+            !pop.is_move() && self.backing.engine().format().has(Rule::ProvisionalPops);
+        let begun_ms = self.backing.now_ms();
+        let submitted =
+            self.replica.submit_without_deadline(pipeline, write(pop.attempt(is_provisional)));
         drop(turn);
-        let mut ttls = Vec::new();
-        let reply = match submitted.finish(caller.closed()).await {
-            Some(results) => replies_of(results).map(|all| {
-                ttls = all;
-                ttls.pop().unwrap_or(Reply::Nil)
-            }),
-            None => Err(Failure::Unknown("the result of the pop did not arrive".to_owned())),
-        };
+        let replies = submitted.finish(caller.closed()).await.map_or_else(
+            || Err(Failure::Unknown("the result of the pop did not arrive".to_owned())),
+            replies_of,
+        );
         *self.last_pop.lock() = Some(Instant::now());
-        let (delivered, delivery) = oneshot::channel();
-        drop(caller.send(reply.clone().map(|reply| Popped { reply, delivered: Some(delivered) })));
-        let (Ok(reply), Err(_)) = (reply, delivery.await) else { return };
-        let expiry = pop.restore_expiry(&reply, &ttls);
-        for call in pop.push_back(&reply) {
-            let calls: Vec<_> = std::iter::once(call.clone()).chain(expiry.clone()).collect();
-            if let Err(why) = self.push_back(write(Transaction::new(calls))).await {
+        let Taken { reply, confirm, undo } = match replies {
+            Ok(replies) => pop.taken(replies, is_provisional),
+            Err(failure) => return drop(caller.send(Err(failure))),
+        };
+        let is_delivered =
+            if confirm.is_some() && self.backing.now_ms() - begun_ms > DELIVER_WITHIN_MS {
+                // The leader may have returned the elements, so the caller must pop again.
+                drop(caller.send(Ok(Popped { reply: Reply::NilArray, delivered: None })));
+                false
+            } else {
+                let confirm = confirm.map(|call| write(Transaction::new([call])));
+                self.deliver(caller, reply, confirm, (pipeline, connection)).await
+            };
+        if !is_delivered && let Some(first) = undo.first() {
+            let key = first.keys().pop().or_else(|| pop.demand.keys.first().cloned());
+            if let Err(why) = self.push_back(&undo, write).await {
                 tracing::warn!(
-                    key = call.keys().first().map(Key::as_str),
+                    key = key.as_ref().map(Key::as_str),
                     ?why,
                     "could not push back the elements that were popped for a client that has left"
                 );
@@ -222,11 +237,55 @@ impl Cache {
         }
     }
 
-    /// Runs a write that pushes elements back. Returns the last error if the elements are lost.
-    async fn push_back(&self, write: Write) -> Result<(), Reply> {
+    /// Hands a reply to the caller, and confirms the pop. Returns false if the client may lack it.
+    async fn deliver(
+        &self,
+        caller: oneshot::Sender<Outcome>,
+        reply: Reply,
+        confirm: Option<Write>,
+        (pipeline, connection): (PipelineId, Weak<PipelineId>),
+    ) -> bool {
+        let mut since_ms = self.backing.now_ms();
+        let rider = confirm.clone().map(|write| self.replica.add_rider(pipeline, write));
+        let (delivered, delivery) = oneshot::channel();
+        drop(caller.send(Ok(Popped { reply, delivered: Some(delivered) })));
+        if delivery.await.is_err() {
+            return false;
+        }
+        let Some((mut rider, confirm)) = rider.zip(confirm) else { return true };
+        let mut was_frozen = false;
+        loop {
+            if rider.is_queued_within(CONFIRM_AFTER).await {
+                return true;
+            }
+            let before_ms = std::mem::replace(&mut since_ms, self.backing.now_ms());
+            if since_ms - before_ms < millis(CONFIRM_AFTER) + FROZEN_MS {
+                break;
+            }
+            // The client may have given up before the reply left. Its connection will show that.
+            was_frozen = true;
+        }
+        drop(rider);
+        if was_frozen && connection.strong_count() == 0 {
+            return false;
+        }
+        self.replica
+            .submit_without_deadline(NO_PIPELINE, confirm)
+            .finish(std::future::pending())
+            .await;
+        true
+    }
+
+    /// Runs the commands that push elements back. Returns the last error if the elements are lost.
+    async fn push_back(
+        &self,
+        undo: &[Call],
+        write: impl Fn(Transaction) -> Write,
+    ) -> Result<(), Reply> {
+        let write = write(Transaction::new(undo));
         let mut attempts = 1;
         loop {
-            let submitted = self.replica.submit_without_deadline(write.clone());
+            let submitted = self.replica.submit_without_deadline(NO_PIPELINE, write.clone());
             let results = submitted.finish(std::future::pending()).await;
             let results = results.ok_or_else(|| Reply::error("the result did not arrive"))?;
             match replies_of(results).map(|all| all.into_iter().next()) {

@@ -3,12 +3,12 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use dsync::api::{Changed, Expiry, GetResult, Source};
+use dsync::api::{Changed, Expiry, GetResult, RequestHeader, Source};
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::item::Held;
 use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
-use dsync_core::cache::stream::{REPLY_BYTES, Refusal, Write, WriteResult};
+use dsync_core::cache::stream::{PipelineId, REPLY_BYTES, Refusal, Write, WriteResult};
 use dsync_core::cache::uses::hash_of;
 use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_core::time::ExponentialBackoff;
@@ -18,9 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::loads::check_ticket;
 use super::{Cache, increment_counter};
 use crate::roles::cache::backing::unexpected_reply;
-use crate::roles::cache::eviction::{
-    exempt_limit_error, lasting_limit_error, no_room_error, pinned_limit_error,
-};
+use crate::roles::cache::eviction::no_room_error;
 use crate::roles::cache::replica::Unfinished;
 use crate::roles::leader::node_stopping_fault;
 
@@ -122,7 +120,7 @@ impl Cache {
     pub(super) async fn change(
         &self,
         changes: &[(Key, Op)],
-        expiry: Expiry,
+        head: &RequestHeader,
         until: Instant,
     ) -> Result<Vec<Result<Changed, CausedFault>>, CausedFault> {
         let writes = self.backing.engine().peek(|state| {
@@ -136,14 +134,14 @@ impl Cache {
             changes.iter().map(write).collect()
         });
         // Checked after the replica was read, so that it had not forgotten any earlier copy.
-        if expiry.has_passed() {
+        if head.expiry.has_passed() {
             return Err(Expiry::fault());
         }
         for (key, op) in changes {
             let bytes = op.action.value().map_or(0, |value| value.bytes.as_slice().len());
             self.count_write(key, bytes, !op.action.edit().deletes());
         }
-        let results = match self.write_at_leader(writes, until).await {
+        let results = match self.write_at_leader(head.request_id, writes, until).await {
             Ok(results) => results,
             Err(fault) => return Ok(changes.iter().map(|_| Err(fault.clone())).collect()),
         };
@@ -175,10 +173,9 @@ impl Cache {
                 let used = self.replica.usage().size.bytes;
                 full(used, used)
             }
-            Refusal::NoRoom(bytes) => Err(no_room_error(&self.replica.usage(), bytes)),
-            Refusal::PinsFull => Err(pinned_limit_error()),
-            Refusal::LastingFull => Err(lasting_limit_error()),
-            Refusal::ExemptFull(key) => Err(exempt_limit_error(key.as_ref())),
+            Refusal::NoRoom(_) | Refusal::PinsFull | Refusal::LastingFull | Refusal::ExemptFull(_) => {
+                Err(no_room_error(&self.replica.usage()))
+            }
             Refusal::Expired => Err(Expiry::fault()),
             Refusal::TooManyRequests => Err(CausedFault::unavailable(
                 "the cache has no memory for the ids of more changes at this rate",
@@ -201,7 +198,7 @@ impl Cache {
         let id = hash_of(0, &(request, scope));
         let by = self.node.clone();
         let removal = vec![Write::Remove { id, by, scope: scope.clone(), is_counted: !is_async }];
-        self.write_at_leader(removal, until).await?;
+        self.write_at_leader(request, removal, until).await?;
         if is_async { Ok(0) } else { self.wait_for_removal(id, until).await }
     }
 
@@ -224,13 +221,14 @@ impl Cache {
 
     pub(super) async fn write_at_leader(
         &self,
+        pipeline: PipelineId,
         writes: Vec<Write>,
         until: Instant,
     ) -> Result<Vec<WriteResult>, CausedFault> {
         let _permit = self.writes.try_acquire().map_err(|_| node_stopping_fault())?;
         // A node that cannot serve may just have been paused, and the request may be very old.
         let is_serving = self.unavailable_reason().is_none();
-        self.replica.write(writes, is_serving, until).await.map_err(|unfinished| {
+        self.replica.write(pipeline, writes, is_serving, until).await.map_err(|unfinished| {
             if unfinished == Unfinished::Withdrawn {
                 return self.no_answer_fault();
             }

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use dsync_core::cache::executor::Read;
-use dsync_core::cache::stream::{Transaction, Write, WriteResult};
+use dsync_core::cache::stream::{PipelineId, Transaction, Write, WriteResult};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::resp::table::Intent;
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ impl Cache {
     /// Executes transactions in order, and returns the results of the first ones.
     pub(super) async fn run_transactions(
         &self,
+        pipeline: PipelineId,
         transactions: Vec<Transaction>,
         late: Option<u64>,
         until: Instant,
@@ -30,10 +31,10 @@ impl Cache {
         let writes: Vec<Write> = transactions.into_iter().map(Write::Transaction).collect();
         if let Some(known) = late {
             let results = vec![WriteResult::Late; writes.len()];
-            self.replica.queue_abandoned_writes(writes, known);
+            self.replica.queue_abandoned_writes(pipeline, writes, known);
             return Ok(results);
         }
-        self.write_at_leader(writes, until).await
+        self.write_at_leader(pipeline, writes, until).await
     }
 
     async fn read_transactions(

@@ -11,8 +11,10 @@ use dsync_core::cache::command::{
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
+use dsync_core::cache::places::Places;
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::stream::Transaction;
+use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
@@ -76,14 +78,23 @@ impl Cache {
                     .map(CacheReply::Invalidated)
             }
             CacheRequest::Statistics => Ok(CacheReply::Statistics(self.statistics()?.into())),
-            CacheRequest::LastingPrefixes => {
-                Box::pin(self.lasting_prefixes()).await.map(CacheReply::Prefixes)
+            CacheRequest::LastingPrefixes | CacheRequest::ExemptingCollections => {
+                Err(CausedFault::new(Code::Incompatible, "this request needs a later dsctl"))
             }
-            CacheRequest::ExemptingCollections => {
-                self.exempting_collections().map(CacheReply::Collections)
+            CacheRequest::Places => {
+                let places = self.read_replica(|machine| machine.declared_places().clone())?;
+                Ok(CacheReply::Places(places, self.backing.cached_limit()))
+            }
+            CacheRequest::Census(places) => {
+                Ok(CacheReply::Census(Box::pin(self.census(places)).await?.into()))
+            }
+            CacheRequest::Declare(places) => {
+                Box::pin(self.set_policy(Policy::Evict, places, until)).await
             }
             CacheRequest::Usage => self.evictor.query_usage(until).await.map(CacheReply::Usage),
-            CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
+            CacheRequest::SetPolicy(policy) => {
+                Box::pin(self.set_policy(policy, Places::default(), until)).await
+            }
         }
     }
 
@@ -137,17 +148,35 @@ impl Cache {
                 return removing.await.map(CacheReply::Invalidated);
             }
             KeyRequest::Run { transactions, late } => {
-                return self.run_transactions(transactions, late, until).await.map(CacheReply::Ran);
+                let running = self.run_transactions(head.request_id, transactions, late, until);
+                return running.await.map(CacheReply::Ran);
             }
             KeyRequest::ClearFence { key } => Task::ClearFence(key),
         };
         Ok(CacheReply::Found(self.backing.execute(task, until).await? == CommandResult::Is(true)))
     }
 
-    async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
-        let command = Command::SetPolicy { policy, if_none: false };
+    /// Sets the policy. With `Evict`, `places` replace the declared ones.
+    async fn set_policy(
+        &self,
+        policy: Policy,
+        places: Places,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        places.check().map_err(|why| CausedFault::new(Code::InvalidArgument, why))?;
+        let (list, may_declare) =
+            (places.to_string(), self.backing.engine().format().has(Rule::DeclaredPlaces));
+        let command = if policy == Policy::Evict && may_declare {
+            Command::Declare(places)
+        } else if places.is_empty() {
+            Command::SetPolicy { policy, if_none: false }
+        } else {
+            let text = "databases and prefixes can be declared only after the upgrade is finished";
+            return Err(CausedFault::new(Code::Incompatible, text)
+                .hint("run `dsctl cluster upgrade --finish`, or set CACHE_EVICT on the nodes"));
+        };
         self.backing.execute(Task::Log(command), until).await?;
-        tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
+        tracing::info!(policy = policy.as_str(), places = list, "the policy of the cache was set");
         self.evictor.query_usage(until).await.map(CacheReply::Usage)
     }
 
@@ -161,7 +190,7 @@ impl Cache {
             (key, Op::with_derived_id(head.request_id.wrapping_add(place), action))
         };
         let changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
-        let made = self.change(&changes, head.expiry, until).await?;
+        let made = self.change(&changes, head, until).await?;
         let is_undone =
             |fault: &CausedFault| fault.effect == Effect::None && fault.code == Code::Unavailable;
         if self.leaving.is_cancelled() && made.iter().all(|one| one.as_ref().is_err_and(is_undone))

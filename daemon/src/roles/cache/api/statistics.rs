@@ -1,8 +1,8 @@
 //! Reports about the keys that need only this node's replica, and not the leader.
 
 use dsync_core::cache::machine::BackingMachine;
-use dsync_core::cache::op::Key;
-use dsync_core::cache::statistics::{CommonPrefix, Statistics};
+use dsync_core::cache::places::Places;
+use dsync_core::cache::statistics::{Census, Statistics};
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::usage::UsageReport;
@@ -14,14 +14,11 @@ impl Cache {
         self.read_replica(BackingMachine::statistics)
     }
 
-    pub(super) async fn lasting_prefixes(&self) -> Result<Vec<CommonPrefix>, CausedFault> {
-        let keys = self.read_replica(BackingMachine::pinned_keys)?;
-        let found = self.backing.engine().run_blocking(move || keys.lasting_prefixes()).await;
-        found.map_err(|error| CausedFault::unavailable(format!("cannot sample the keys: {error}")))
-    }
-
-    pub(super) fn exempting_collections(&self) -> Result<Vec<(u8, Key)>, CausedFault> {
-        self.read_replica(BackingMachine::exempting_collections)
+    pub(super) async fn census(&self, places: Places) -> Result<Census, CausedFault> {
+        self.wait_until_stable_is_applied().await;
+        let copy = self.read_replica(BackingMachine::clone_for_reads)?;
+        let found = self.backing.engine().run_blocking(move || copy.census(&places)).await;
+        found.map_err(|error| CausedFault::unavailable(format!("cannot count the keys: {error}")))
     }
 
     /// Returns warnings about keys that are evicted early, and about a list that no worker pops from.
@@ -38,7 +35,10 @@ impl Cache {
         UsageReport { scripts: self.backing.slow_scripts(), ..keys }
     }
 
-    fn read_replica<T>(&self, read: impl FnOnce(&BackingMachine) -> T) -> Result<T, CausedFault> {
+    pub(super) fn read_replica<T>(
+        &self,
+        read: impl FnOnce(&BackingMachine) -> T,
+    ) -> Result<T, CausedFault> {
         let result = self.backing.engine().read_state_unless_loading(|state| read(state.machine()));
         result.map_err(|_| CausedFault::unavailable("this node is loading a snapshot"))
     }

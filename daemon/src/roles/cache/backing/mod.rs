@@ -23,6 +23,7 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     CommandResult, Query, QueryResult, StoreReply, StoreRequest, Task,
 };
+use dsync_core::limits::memory::CacheLimits;
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::usage::ScriptUsage;
@@ -67,16 +68,16 @@ impl RaftBacking {
         all
     }
 
-    /// Starts the store on a running engine. `budget` applies while this node is the leader, capped
+    /// Starts the store on a running engine. `limits` apply while this node is the leader, capped
     /// by the available memory.
     pub(crate) fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
-        budget: u64,
+        limits: CacheLimits,
         metrics: Arc<Metrics>,
     ) -> Self {
         let engine = to_leader.engine().clone();
-        let leader = Arc::new(Leader::new(to_leader.clone(), budget));
+        let leader = Arc::new(Leader::new(to_leader.clone(), limits));
         let (published, stable) =
             engine.peek(|state| (Arc::clone(&state.published), Arc::clone(&state.stable)));
         let proposer =
@@ -108,6 +109,11 @@ impl RaftBacking {
     /// Returns the limit on the size of all keys that applies while this node is the leader.
     pub(crate) fn key_limit(&self) -> u64 {
         self.leader.key_limit()
+    }
+
+    /// Returns the same for the cached values.
+    pub(crate) fn cached_limit(&self) -> u64 {
+        self.leader.limits.cached.min(self.key_limit())
     }
 
     /// Returns the node's clock in milliseconds. It keeps running while the process is paused.

@@ -9,6 +9,7 @@ use dsync_core::cache::command::{CommandResult, Task};
 use dsync_core::cache::executor::{Input, Pace, Proposal, Source, TooSlow, execute_with_scripts};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
+use dsync_core::limits::memory::CacheLimits;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -23,22 +24,21 @@ use crate::telemetry::Metrics;
 #[derive(Debug)]
 pub struct Leader {
     client: LeaderClient<BackingState>,
-    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
-    budget: u64,
+    pub(super) limits: CacheLimits,
     /// The last term whose first entry this node has applied.
     opened_term: AtomicU64,
     pub(super) interpreters: Arc<Pool>,
 }
 
 impl Leader {
-    pub(super) fn new(client: LeaderClient<BackingState>, budget: u64) -> Self {
-        Self { client, budget, opened_term: AtomicU64::new(0), interpreters: Arc::default() }
+    pub(super) fn new(client: LeaderClient<BackingState>, limits: CacheLimits) -> Self {
+        Self { client, limits, opened_term: AtomicU64::new(0), interpreters: Arc::default() }
     }
 
     /// Returns the configured limit on the size of all keys, capped by the memory that a majority
     /// of the nodes has. The cap is therefore the same whichever node is the leader.
     pub(super) fn key_limit(&self) -> u64 {
-        self.client.engine().memory().cache_key_limit(self.budget)
+        self.client.engine().memory().cache_key_limit(self.limits.all)
     }
 
     async fn execute(&self, term: u64, tasks: Vec<Task>) -> Result<Proposal, ProposeError> {
@@ -52,6 +52,7 @@ impl Leader {
             now_ms,
             wall_ms: self.client.forwarder().wall_ms(),
             limit: self.key_limit(),
+            cached_limit: self.limits.cached,
             is_full: engine.check_room().is_err(),
             seed: rand::random(),
         };
@@ -102,14 +103,16 @@ impl Batched for BackingState {
         _: &Metrics,
     ) -> Result<Vec<Option<CommandResult>>, ProposeError> {
         let has_task: Vec<bool> = items.iter().map(Option::is_some).collect();
-        let tasks: Vec<Task> = items.into_iter().flatten().collect();
-        let (term, _) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
+        let mut tasks: Vec<Task> = items.into_iter().flatten().collect();
+        let (term, now_ms) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
         // The first entry of a term brings the state up to date, and raises the version counter.
         if tasks.is_empty() || leader.opened_term.load(Relaxed) != term {
             let opened = engine.propose(&noop(leader.key_limit())).await;
             opened.map_err(|_| ProposeError::NotAppended)?;
             leader.opened_term.store(term, Relaxed);
         }
+        let pops_due = engine.peek(|state| state.machine.next_pop_deadline());
+        tasks.extend(pops_due.filter(|due| *due <= now_ms).map(|_| Task::ReturnPops));
         if tasks.is_empty() {
             return Ok(vec![None; has_task.len()]);
         }

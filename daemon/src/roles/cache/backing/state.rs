@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::machine::{BackingMachine, Batch};
+use dsync_core::cache::places::Places;
 use dsync_core::cache::readers::Changes;
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::compat::format::Format;
@@ -27,6 +28,8 @@ const INLINE_DROP_MAX: usize = 10_000;
 #[derive(Debug)]
 pub struct BackingState {
     pub(super) machine: BackingMachine,
+    /// The value of `CACHE_EVICT`.
+    places: Places,
     /// Cluster time at which an empty entry would have an effect.
     pub(super) deadline: watch::Sender<Option<u64>>,
     pub(super) published: Arc<Published>,
@@ -46,8 +49,16 @@ impl Default for BackingState {
 impl BackingState {
     /// Creates an empty store.
     pub fn new() -> Self {
+        Self::with_places(Places::default())
+    }
+
+    /// Creates an empty store, in which `places` apply until a command has declared any.
+    pub fn with_places(places: Places) -> Self {
+        let mut machine = BackingMachine::new();
+        machine.configure_places(places.clone());
         Self {
-            machine: BackingMachine::new(),
+            machine,
+            places,
             deadline: watch::Sender::new(None),
             published: Arc::default(),
             changes: Changes::default(),
@@ -134,6 +145,7 @@ impl Machine for BackingState {
 
     fn replace(&mut self, _: u64, machine: BackingMachine) -> BackingMachine {
         let former = std::mem::replace(&mut self.machine, machine);
+        self.machine.configure_places(self.places.clone());
         self.changes.record_replacement(&self.machine);
         self.feed.record_replacement(self.machine.index());
         self.blocked.record_replacement(&self.machine);

@@ -182,7 +182,8 @@ impl<'a> Attempt<'a> {
         let mut after = None;
         loop {
             let request = Request::Keys { claim: None, after: after.as_ref() };
-            let page = connection.ask(request, KeyPage::decode).await?;
+            let mut page = connection.ask(request, KeyPage::decode).await?;
+            self.backing.engine().peek(|state| state.machine().pin_data(&mut page.entries));
             for entry in &page.entries {
                 size.add_key(entry);
             }
@@ -215,7 +216,8 @@ impl<'a> Attempt<'a> {
         let claim = head.claim.as_deref();
         while self.progress.status.phase == Phase::Keys {
             let request = Request::Keys { claim, after: self.progress.cursor.as_ref() };
-            let KeyPage { entries, cursor } = connection.ask(request, KeyPage::decode).await?;
+            let KeyPage { mut entries, cursor } = connection.ask(request, KeyPage::decode).await?;
+            self.backing.engine().peek(|state| state.machine().pin_data(&mut entries));
             self.commit_page(Change::Keys { entries, cursor }).await?;
         }
         // A scan cannot continue on another server, so each attempt copies all fences.

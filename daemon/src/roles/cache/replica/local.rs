@@ -97,7 +97,14 @@ impl Replica {
         }
         // Without a lease, the replica may lag. An empty write is ordered after all acknowledged
         // ones, and returns once it is stable.
-        self.write(vec![Write::Transaction(Transaction::default())], false, until).await.ok()?;
+        self.write(
+            super::NO_PIPELINE,
+            vec![Write::Transaction(Transaction::default())],
+            false,
+            until,
+        )
+        .await
+        .ok()?;
         Some(self.0.backing.stable.known())
     }
 

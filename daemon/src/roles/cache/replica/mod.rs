@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::cache::eviction::Usage;
-use dsync_core::cache::stream::SenderId;
+use dsync_core::cache::stream::{PipelineId, SenderId};
 use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -33,6 +33,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 /// The timeout of a request that its caller cancels by other means.
 pub(crate) const NO_DEADLINE: Duration = Duration::from_hours(365 * 24);
+
+/// The pipeline of the writes that the node sends by itself.
+pub(crate) const NO_PIPELINE: PipelineId = 0;
 
 /// One node's access to the replicated cache. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -11,14 +11,16 @@ use std::time::Duration;
 use dsync::api::NodeAnswer;
 use dsync_core::Effect;
 use dsync_core::cache::command::{StoreReply, StoreRequest, Task};
-use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
+use dsync_core::cache::stream::{
+    BatchResult, Outbox, PipelineId, SenderId, Ticket, Write, WriteResult,
+};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::time::ExponentialBackoff;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{NO_DEADLINE, RETRY_PAUSE, Replica};
+use super::{NO_DEADLINE, NO_PIPELINE, RETRY_PAUSE, Replica};
 use crate::roles::leader::LeaderCall;
 
 /// How long the leader has to answer a batch before it is resent. The time doubles with each copy,
@@ -47,6 +49,9 @@ type Finished = (Vec<WriteResult>, u64);
 struct State {
     outbox: Outbox,
     callers: BTreeMap<Ticket, oneshot::Sender<Finished>>,
+    /// The writes that wait to share a log entry with the next write of a pipeline. Dropping the
+    /// sender tells their owner that they were queued.
+    riders: BTreeMap<PipelineId, (Write, oneshot::Sender<()>)>,
     /// The free memory of the cache after the last batch, or `None` if the cache does not evict.
     room: Option<u64>,
     /// The log index of the last batch that was executed.
@@ -55,8 +60,13 @@ struct State {
 
 impl Writes {
     pub(super) fn new(sender: SenderId) -> Self {
-        let state =
-            State { outbox: Outbox::new(sender), callers: BTreeMap::new(), room: None, index: 0 };
+        let state = State {
+            outbox: Outbox::new(sender),
+            callers: BTreeMap::new(),
+            riders: BTreeMap::new(),
+            room: None,
+            index: 0,
+        };
         Self { state: Mutex::new(state), submitted: Notify::new(), version: AtomicU64::new(0) }
     }
 }
@@ -146,11 +156,50 @@ impl WithoutDeadline<'_> {
     }
 }
 
+/// A write that is queued behind the next one of a pipeline, unless this is dropped first.
+pub(crate) struct Rider<'a> {
+    writes: &'a Writes,
+    pipeline: PipelineId,
+    queued: oneshot::Receiver<()>,
+}
+
+impl Rider<'_> {
+    /// Returns whether the write is queued within this time.
+    pub(crate) async fn is_queued_within(&mut self, time: Duration) -> bool {
+        timeout(time, &mut self.queued).await.is_ok()
+    }
+}
+
+impl Drop for Rider<'_> {
+    fn drop(&mut self) {
+        self.queued.close();
+        let riders = &mut self.writes.state.lock().riders;
+        if riders.get(&self.pipeline).is_some_and(|(_, owner)| owner.is_closed()) {
+            riders.remove(&self.pipeline);
+        }
+    }
+}
+
 impl Replica {
+    /// Holds a write back until the pipeline's next one, so that it needs no log entry of its own.
+    pub(crate) fn add_rider(&self, pipeline: PipelineId, write: Write) -> Rider<'_> {
+        let (owner, queued) = oneshot::channel();
+        self.0.writes.state.lock().riders.insert(pipeline, (write, owner));
+        Rider { writes: &self.0.writes, pipeline, queued }
+    }
+
     /// Queues a write behind all that were submitted so far.
-    pub(crate) fn submit_without_deadline(&self, write: Write) -> WithoutDeadline<'_> {
+    pub(crate) fn submit_without_deadline(
+        &self,
+        pipeline: PipelineId,
+        write: Write,
+    ) -> WithoutDeadline<'_> {
         let (caller, results) = oneshot::channel();
-        WithoutDeadline { replica: self, ticket: self.submit(vec![write], caller), results }
+        WithoutDeadline {
+            replica: self,
+            ticket: self.submit(pipeline, vec![write], caller),
+            results,
+        }
     }
 
     /// Returns a lower bound of the cache's version counter.
@@ -174,6 +223,7 @@ impl Replica {
     /// that happens only if they may have reached the leader.
     pub(crate) async fn write(
         &self,
+        pipeline: PipelineId,
         writes: Vec<Write>,
         outlives_caller: bool,
         until: Instant,
@@ -185,7 +235,7 @@ impl Replica {
             |write: &Write| matches!(write, Write::Change(..)) && !write.removes_value();
         let must_finish = outlives_caller && !writes.iter().all(is_repeated);
         let (caller, mut results) = oneshot::channel();
-        let ticket = self.submit(writes, caller);
+        let ticket = self.submit(pipeline, writes, caller);
         let mut request =
             Submitted { writes: &self.0.writes, ticket: Some(ticket), outlives_caller };
         let (results, index) = if let Some(finished) = self.wait_for(&mut results, until).await {
@@ -202,15 +252,33 @@ impl Replica {
 
     /// Queues writes whose caller has gone. `known` is a value that the cache's version counter had
     /// reached while the caller was still connected.
-    pub(crate) fn queue_abandoned_writes(&self, writes: Vec<Write>, known: u64) {
-        self.0.writes.state.lock().outbox.submit_late(writes, known, self.0.backing.now_ms());
+    pub(crate) fn queue_abandoned_writes(
+        &self,
+        pipeline: PipelineId,
+        writes: Vec<Write>,
+        known: u64,
+    ) {
+        self.0.writes.state.lock().outbox.submit_late(
+            pipeline,
+            writes,
+            known,
+            self.0.backing.now_ms(),
+        );
         self.0.writes.submitted.notify_one();
     }
 
-    fn submit(&self, writes: Vec<Write>, caller: oneshot::Sender<Finished>) -> Ticket {
-        let known = self.known_version();
+    fn submit(
+        &self,
+        pipeline: PipelineId,
+        writes: Vec<Write>,
+        caller: oneshot::Sender<Finished>,
+    ) -> Ticket {
+        let (known, now_ms) = (self.known_version(), self.0.backing.now_ms());
         let mut state = self.0.writes.state.lock();
-        let ticket = state.outbox.submit(writes, known, self.0.backing.now_ms());
+        let ticket = state.outbox.submit(pipeline, writes, known, now_ms);
+        if let Some((rider, _)) = state.riders.remove(&pipeline) {
+            state.outbox.submit(NO_PIPELINE, vec![rider], known, now_ms);
+        }
         state.callers.insert(ticket, caller);
         drop(state);
         self.0.writes.submitted.notify_one();

@@ -2,12 +2,16 @@
 
 use super::{Executor, TooSlow};
 use crate::cache::effect::Effect;
-use crate::cache::keyspace::{Acceptance, QUICK_WORK, Stop};
+use crate::cache::keyspace::{Acceptance, Purpose, QUICK_WORK, Stop};
 use crate::cache::machine::LastBatch;
 use crate::cache::stream::late::{self, Position};
-use crate::cache::stream::{BatchResult, Late, Request, Results, Write, WriteBatch, WriteResult};
+use crate::cache::stream::{
+    BatchResult, Late, Refusal, Request, Results, Transaction, Write, WriteBatch, WriteResult,
+};
+use crate::compat::format::Rule;
 use crate::limits::tunable_limit::TunableLimit;
 use crate::node::RaftId;
+use crate::resp::reply::Reply;
 
 /// The executor stops a batch once its effects and results have this size. The node that sent the
 /// batch resends the remaining writes.
@@ -100,6 +104,7 @@ impl Executor<'_> {
             accepted_ms,
             term_start: self.source.read(|machine| machine.term_start(self.term)),
             request_start: self.keyspace.totals.version,
+            has_newer_writes: self.has_writes_after(accepted_ms),
         });
         let at_ms = if late.is_some() { 0 } else { accepted_ms };
         self.keyspace.acceptance = Acceptance { sender, at_ms };
@@ -115,14 +120,23 @@ impl Executor<'_> {
                 return Err(Stop::Interrupted);
             }
             let effort = self.keyspace.effort();
-            let result = match self.execute_write(write, late) {
-                Ok(_) | Err(Stop::Refused(_)) if late.is_some() => WriteResult::Late,
-                Err(Stop::Refused(refusal)) => WriteResult::Refused(refusal),
+            // The rest of a late pipeline may depend on a write that has not run.
+            let is_cut_off = late.is_some() && results.last().is_some_and(WriteResult::is_refused);
+            let done = if is_cut_off {
+                Err(Stop::Refused(Refusal::Expired))
+            } else {
+                self.execute_write(write, late)
+            };
+            let result = match done {
+                Ok(_) if late.is_some() => WriteResult::Late,
+                Err(Stop::Refused(refusal)) => {
+                    self.evict_outdated(write, &refusal, late)?;
+                    WriteResult::Refused(refusal)
+                }
                 result => result?,
             };
             let size = result.size();
-            let is_wasteful = matches!(result, WriteResult::Refused(_))
-                && self.keyspace.effort() - effort >= WASTED_WORK;
+            let is_wasteful = result.is_refused() && self.keyspace.effort() - effort >= WASTED_WORK;
             reply_bytes +=
                 if result.ends_request() || is_wasteful { REQUEST_REPLY_BYTES + 1 } else { size };
             budget.bytes = budget.bytes.saturating_sub(size);
@@ -138,11 +152,59 @@ impl Executor<'_> {
     ) -> Result<WriteResult, Stop> {
         match write {
             Write::Change(key, op, seen) => self.execute_change(key, op, *seen, late),
-            Write::Transaction(transaction) => self.keyspace.execute_transaction(transaction, late),
+            Write::Transaction(transaction) => self.execute_transaction(transaction, late),
             Write::Remove { id, by, scope, is_counted } => self.keyspace.atomically(|keyspace| {
-                keyspace.hide(*id, by.clone(), scope.clone(), *is_counted);
+                let spares = late.filter(|_| keyspace.format.has(Rule::LateRemovals));
+                let up_to = spares.filter(|it| it.has_newer_writes).map(|it| it.known);
+                keyspace.hide(*id, by.clone(), scope.clone(), *is_counted, up_to);
                 WriteResult::Hidden
             }),
         }
+    }
+
+    fn execute_transaction(
+        &mut self,
+        transaction: &Transaction,
+        late: Option<Position>,
+    ) -> Result<WriteResult, Stop> {
+        self.keyspace.atomically(|keyspace| {
+            let result = keyspace.run(transaction);
+            if let (Some(position), WriteResult::Replies(replies)) = (late, &result) {
+                let is_plain_delete = transaction.only_deletes();
+                let returns_data = replies.iter().any(Reply::has_data);
+                keyspace.check_late(position, Purpose { is_plain_delete, returns_data });
+            }
+            result
+        })
+    }
+
+    /// Evicts the cached values that a refused write would have replaced, unless its caller learns
+    /// of the refusal and can act on it.
+    fn evict_outdated(
+        &mut self,
+        write: &Write,
+        refusal: &Refusal,
+        late: Option<Position>,
+    ) -> Result<(), Stop> {
+        if matches!(refusal, Refusal::Denied(_) | Refusal::ScriptFlushes)
+            || (late.is_none() && matches!(write, Write::Change(..)))
+        {
+            return Ok(());
+        }
+        let evicted = self.keyspace.atomically(|keyspace| {
+            for key in write.outdated_keys() {
+                if keyspace.spend(1).is_ok() {
+                    keyspace.evict_outdated(&key, late);
+                }
+            }
+        });
+        evicted.or_else(|stop| if stop == Stop::TooSlow { Err(stop) } else { Ok(()) })
+    }
+
+    /// Returns whether this leader has executed a request that a node accepted after this time.
+    fn has_writes_after(&self, accepted_ms: u64) -> bool {
+        let is_after = |it: &LastBatch| it.executed.0 == self.term && it.accepted_ms > accepted_ms;
+        self.senders.values().any(is_after)
+            || self.source.read(|machine| machine.writes.senders.values().any(is_after))
     }
 }

@@ -5,15 +5,14 @@ use crate::cache::command::WriteId;
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::effect::{Cause, Content, Effect};
 use crate::cache::item::{Changed, Expiry, Item};
-use crate::cache::keyspace::{Change, Keyspace, Stop};
+use crate::cache::keyspace::{Change, Keyspace, Method, Purpose, Setup, Stop};
 use crate::cache::op::{Condition, Key, Op, Outcome};
-use crate::cache::pins::{Method, PINNED_PERCENT};
 use crate::cache::remembered::id_for_key;
-use crate::cache::stream::late::{self, Age, Position};
+use crate::cache::stream::late::{self, Position};
 use crate::cache::stream::{Refusal, Seen, WriteResult};
 
 /// The memory that the ids of recent requests may take in any case. Beyond that, they may take half
-/// as much as the keys.
+/// as much as the cached values.
 const REQUEST_ID_BYTES_MIN: u64 = 32 << 20;
 
 impl Executor<'_> {
@@ -32,17 +31,14 @@ impl Executor<'_> {
             self.source.read(|it| (it.writes.remembered.forgotten, it.request_id_bytes()));
         let is_unchanged = self.keyspace.record(key).is_some_and(|it| it.version <= seen.version);
         if forgotten > seen.index && !is_unchanged {
-            self.evict_for_expired_change(key, &edit, late)?;
             return Err(Stop::Refused(Refusal::Expired));
         }
-        let limit = self.keyspace.setup.limit;
+        let Setup { limit, cached_limit, .. } = self.keyspace.setup;
+        let limit = if cached_limit > 0 { limit.min(cached_limit) } else { limit };
         if limit > 0 && id_bytes > REQUEST_ID_BYTES_MIN.max(limit / 2) && late.is_none() {
             return Err(Stop::Refused(Refusal::TooManyRequests));
         }
-        match late.filter(|_| !late::is_guarded(&edit)) {
-            None => self.execute_edit(key, &edit, op.request),
-            Some(position) => self.execute_late_edit(key, edit, op.request, position),
-        }
+        self.execute_edit(key, &edit, op.request, late.filter(|_| !late::is_guarded(&edit)))
     }
 
     /// Returns the outcome of an earlier copy of a change, and the version that it gave the key.
@@ -60,55 +56,25 @@ impl Executor<'_> {
         Some((outcome.filter(|_| known == id)?, version))
     }
 
-    /// A late change that may have run before must not run again, but its caller may also have
-    /// given up. Evicting the value is correct in both cases.
-    fn evict_for_expired_change(
+    fn execute_edit(
         &mut self,
         key: &Key,
         edit: &Edit,
-        late: Option<Position>,
-    ) -> Result<(), Stop> {
-        let Some(position) = late.filter(|_| late::outdates_value(edit)) else { return Ok(()) };
-        self.keyspace.atomically(|keyspace| {
-            let entry = keyspace.entry(key);
-            if entry
-                .is_none_or(|it| !it.traits.is_lock && position.age_of(&it.record) != Age::Newer)
-            {
-                keyspace.evict_outdated(key);
-            }
-        })
-    }
-
-    fn execute_late_edit(
-        &mut self,
-        key: &Key,
-        edit: Edit,
         id: WriteId,
-        position: Position,
+        late: Option<Position>,
     ) -> Result<WriteResult, Stop> {
-        let record = self.keyspace.record(key);
-        let age = record.map(|record| position.age_of(record));
-        let adds_ttl = edit.kind == EditKind::Touch
-            && edit.expiry != Expiry::Never
-            && record.is_some_and(|record| record.until.is_none());
-        if age == Some(Age::Older) || (age == Some(Age::Unclear) && adds_ttl) {
-            match self.execute_edit(key, &edit, id) {
-                Err(Stop::Refused(_)) => {}
-                done => return done,
-            }
-        }
-        if age == Some(Age::Newer) || !late::outdates_value(&edit) {
-            return Ok(WriteResult::Late);
-        }
-        self.execute_edit(key, &late::outdated_value_removal(edit), id)
-    }
-
-    fn execute_edit(&mut self, key: &Key, edit: &Edit, id: WriteId) -> Result<WriteResult, Stop> {
         // An eviction in place of a write is not remembered, so that the caller can repeat the write.
         let is_eviction = matches!(edit.kind, EditKind::Remove { if_evictable: true, .. });
         let id = if is_eviction { 0 } else { id };
-        let outcome = match self.keyspace.atomically(|keyspace| keyspace.apply_edit(key, edit, id))
-        {
+        let done = self.keyspace.atomically(|keyspace| {
+            let outcome = keyspace.apply_edit(key, edit, id);
+            if let Some(position) = late {
+                let purpose = Purpose { is_plain_delete: edit.deletes(), returns_data: false };
+                keyspace.check_late(position, purpose);
+            }
+            outcome
+        });
+        let outcome = match done {
             Err(refused @ Stop::Refused(_))
                 if !matches!(edit.kind, EditKind::Fill { .. } | EditKind::Touch) =>
             {
@@ -137,13 +103,10 @@ impl Keyspace<'_> {
             return Outcome::Unmet(Some(item.version));
         }
         let mut mark = self.mark(key);
-        let is_new_fence = edit.fence.is_some() && mark.fence.is_none();
-        let passed = mark.pass(edit, |ticket, value| self.is_invalidated(ticket, key, value));
+        let passed =
+            mark.pass(edit, |ticket, value| self.is_invalidated(ticket..u64::MAX, key, value));
         let (changed, outcome) =
             passed.map_or_else(|why| (Changed::Not, why), |()| edit.apply(&item));
-        if is_new_fence && changed != Changed::Gone && self.expiring_pins_reach(PINNED_PERCENT) {
-            self.stop(Stop::Refused(Refusal::PinsFull));
-        }
         if edit.fence.is_some() && passed.is_ok() {
             let left = if item.value.is_some() { held.ttl_ms } else { Some(0) };
             mark.set_fence_expiry_after_key(left.map(|ms| self.setup.now.saturating_add(ms)));
@@ -151,6 +114,7 @@ impl Keyspace<'_> {
         self.update_mark(key, |known| *known = mark);
         let last = (id, Some(outcome));
         match changed {
+            Changed::Not if outcome == Outcome::Deleted(false) => drop(self.delete(key)),
             Changed::Not
                 if passed.is_ok() && item.value.is_none() && edit.kind != EditKind::Touch =>
             {
@@ -172,19 +136,22 @@ impl Keyspace<'_> {
     /// too new or is not evictable.
     fn is_protected_from(&mut self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
-        let is_kept = if_evictable && !self.may_evict_outdated(key);
+        let is_kept = if_evictable && !self.may_evict(key);
         self.record(key).is_some_and(|record| is_kept || record.last_overwrite_version() > up_to)
     }
 }
 
-const fn method_of(edit: &Edit) -> Method {
+/// Returns how an edit writes its key. Only a plain set or a load stores a cached value.
+fn method_of(edit: &Edit) -> Method {
+    let is_plain = edit.fence.is_none() && edit.expiry != Expiry::Kept;
     match (&edit.kind, edit.condition) {
-        (EditKind::Set(_) | EditKind::Store(_), Condition::Always) => Method::Overwrite,
-        (EditKind::Set(_) | EditKind::Store(_), Condition::Present) => Method::Replace,
+        (EditKind::Set(_), Condition::Always) if is_plain => Method::Cache(0),
+        (EditKind::Fill { stale_ms, .. }, _) if is_plain => Method::Cache(*stale_ms),
+        (EditKind::Set(_) | EditKind::Store(_), Condition::Always | Condition::Present) => {
+            Method::Overwrite
+        }
         (EditKind::Set(_), Condition::Absent) => Method::Take,
-        (EditKind::Increment(_), _) => Method::Count,
         (EditKind::Touch, _) => Method::Touch,
-        (EditKind::Fill { stale_ms, .. }, _) => Method::Fill(*stale_ms),
         _ => Method::Edit,
     }
 }

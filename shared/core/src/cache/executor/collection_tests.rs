@@ -73,7 +73,7 @@ fn a_backup_has_the_elements_and_the_time_to_live_of_its_moment() {
     other.machine = other.machine.restore_backup(backup, 0).unwrap();
     assert_eq!(contents(&mut other), before);
     assert_eq!(other.run("pttl list"), Reply::Integer(4_000));
-    assert_eq!((other.machine.keys(), other.machine.usage(0).exempt_databases), (4, 1));
+    assert_eq!(other.machine.keys(), 4);
 }
 
 #[test]
@@ -160,48 +160,6 @@ fn a_fence_protects_a_collection_through_changes_and_snapshots() {
     assert_eq!(stored(&cache, "list"), None);
 }
 
-/// Runs a transaction whose caller has left before the `meanwhile` commands ran.
-fn run_late(cache: &mut Cache, meanwhile: &[&str], lines: &[&str]) {
-    let (known, accepted_ms) = (cache.machine.latest_version(), cache.input.now_ms);
-    cache.wait(10);
-    for line in meanwhile {
-        cache.run(line);
-    }
-    cache.outbox.submit_late(vec![multi(lines)], known, accepted_ms);
-    cache.send_all();
-}
-
-#[test]
-fn a_late_transaction_that_changes_a_collection_is_skipped_as_a_whole() {
-    let singles = ADD.iter().chain(&REMOVE).map(std::slice::from_ref);
-    let others: [&[&str]; 6] = [
-        &["rpush missing a"],
-        &["rpoplpush list other"],
-        &["rename list other"],
-        &["set job 2", "rpush list job"],
-        &["del job", "lpop list"],
-        &["del list", "rpush list a"],
-    ];
-    for lines in singles.chain(others) {
-        // Removing the last element deletes the key, but nobody would get that element either.
-        for (policy, count) in [(Policy::Evict, 3), (Policy::Refuse, 3), (Policy::Evict, 1)] {
-            let mut cache = with_collections(policy, count);
-            cache.run("set job 1");
-            let before = cache.machine.records.by_key.clone();
-            run_late(&mut cache, &[], lines);
-            assert!(cache.machine.records.by_key == before, "{lines:?}, {policy:?}, {count}");
-        }
-    }
-}
-
-#[test]
-fn a_late_push_evicts_the_strings_that_it_outdates_unless_they_are_exempt() {
-    let mut cache = Cache::new(Policy::Evict, 0);
-    cache.run("set page old");
-    run_late(&mut cache, &[], &["set page new", "sadd tag page"]);
-    assert_eq!(cache.machine.keys(), 0);
-}
-
 #[test]
 fn a_late_delete_removes_a_collection_only_if_it_has_no_newer_elements() {
     for policy in [Policy::Evict, Policy::Refuse] {
@@ -213,7 +171,7 @@ fn a_late_delete_removes_a_collection_only_if_it_has_no_newer_elements() {
                 (&["rename set list"], Some(3)),
             ] {
                 let mut cache = with_collections(policy, 3);
-                run_late(&mut cache, meanwhile, &[late]);
+                cache.run_late(meanwhile, vec![multi(&[late])]);
                 let found = stored(&cache, "list").map(|it| it.len());
                 assert_eq!(found, length, "{late} after {meanwhile:?}, {policy:?}");
             }
@@ -227,7 +185,7 @@ fn a_late_delete_of_several_keys_is_not_torn_by_a_collection_that_must_stay() {
         for (meanwhile, left) in [(&[][..], 0), (&["rpush list new"], 3)] {
             let mut cache = with_collections(policy, 3);
             cache.run("set job 1");
-            run_late(&mut cache, meanwhile, &["del job hash", "del list"]);
+            cache.run_late(meanwhile, vec![multi(&["del job hash", "del list"])]);
             let found = cache.run("exists job hash list");
             assert_eq!(found, Reply::Integer(left), "{meanwhile:?}, {policy:?}");
         }

@@ -1,7 +1,7 @@
 //! Compares the executor with the frozen machine of format 6 on random writes.
 //!
-//! They differ on purpose in pins, remembered request ids, `WATCH` and `MSETNX`, so no write here
-//! depends on those. Their versions differ too, because each command of a transaction now takes one.
+//! They differ on purpose in eviction, late writes, remembered request ids, `WATCH` and `MSETNX`,
+//! so no write here depends on those. Their versions differ too, because each command of a transaction now takes one.
 
 use crate::cache::command::{Command, CommandResult, Selector, Task};
 use crate::cache::edit::{Edit, EditKind};
@@ -9,7 +9,7 @@ use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
 use crate::cache::op::{Bytes, Condition, Op, Outcome, Tag, Value};
 use crate::cache::removal::Scope;
-use crate::cache::stream::{BatchResult, Late, Request, SenderId, Write, WriteBatch, WriteResult};
+use crate::cache::stream::{BatchResult, Request, SenderId, Write, WriteBatch, WriteResult};
 use crate::cache::testing::{Cache, key, multi};
 use crate::cache::uses::hash_of;
 use crate::compat::format::Format;
@@ -23,8 +23,6 @@ struct Comparison {
     new: Cache,
     seed: u64,
     draws: u64,
-    /// The old and the new version counter after each batch.
-    versions: Vec<(u64, u64)>,
 }
 
 fn tag() -> Tag {
@@ -36,11 +34,7 @@ impl Comparison {
         let policy = if seed.is_multiple_of(2) { Policy::Evict } else { Policy::Refuse };
         let (mut old, new) = (Cache::new(policy, 0), Cache::new(policy, 0));
         old.machine.set_format(Format(6));
-        Self { old, new, seed, draws: 0, versions: vec![(0, 0)] }
-    }
-
-    const fn has_late_writes(&self) -> bool {
-        !self.seed.is_multiple_of(3)
+        Self { old, new, seed, draws: 0 }
     }
 
     fn below(&mut self, end: u64) -> u64 {
@@ -54,7 +48,7 @@ impl Comparison {
     }
 
     /// Returns a command as the words after its name and key, and as the step that format 6 logged.
-    fn command(&mut self, is_plain: bool) -> (&'static str, String, Step) {
+    fn command(&mut self) -> (&'static str, String, Step) {
         let text = self.pick(&["1", "27", "x", "9223372036854775807"]);
         let value = || Bytes::from(text.as_bytes());
         let ms = self.pick(&[30, 100, 5_000]);
@@ -73,7 +67,7 @@ impl Comparison {
             bare("del", Step::Delete(When::Always)),
             bare("get", Step::Get),
         ];
-        if is_plain || self.below(4) == 0 {
+        if self.below(4) == 0 {
             return self.pick(&plain);
         }
         self.pick(&[
@@ -117,23 +111,15 @@ impl Comparison {
         ])
     }
 
-    /// Format 6 judged a late transaction by its commands, and the executor judges it by its
-    /// effects. So a late transaction of several commands has only unconditional ones.
-    fn transaction(&mut self, is_late: bool) -> (String, ordered::Write, Write) {
+    fn transaction(&mut self) -> (String, ordered::Write, Write) {
         let count = self.pick(&[1, 1, 2, 4]);
         let (mut lines, mut steps) = (Vec::new(), Vec::new());
         for _ in 0..count {
             // Format 6 did not extend a fence if a transaction created its key and deleted it again.
             let name = self.pick(if count == 1 { &KEYS } else { &KEYS[..3] });
-            let (command, arguments, step) = self.command(is_late && count > 1);
+            let (command, arguments, step) = self.command();
             lines.push(format!("{command} {name} {arguments}").trim_end().to_owned());
-            let may_delete = step.is_removal() || matches!(step, Step::Delete(_));
             steps.push((key(name), step));
-            // To a late write, a key that a transaction deleted and created again is now a new
-            // value. Format 6 took it for an edit of the old one.
-            if may_delete && self.has_late_writes() {
-                break;
-            }
         }
         let old = ordered::Write::Transaction(ordered::Transaction { steps, watched: None });
         (lines.join("; "), old, multi(&lines))
@@ -179,39 +165,30 @@ impl Comparison {
             cache.wait(elapsed_ms);
             cache.input.term += elections;
         }
-        // A late write does not evict a pinned counter, which format 6 did not know.
-        let has_counter = self.new.machine.records.by_key.unordered().any(|(_, it)| it.is_counter);
-        let is_late = self.has_late_writes() && self.below(3) == 0 && !has_counter;
         let (text, old, new) = match self.below(20) {
             0 => self.removal(),
             1..=5 => self.change(),
-            _ => self.transaction(is_late),
+            _ => self.transaction(),
         };
-        let lag = self.pick(&[0, 1, 5]);
-        let (old_known, known) = self.versions[self.versions.len().saturating_sub(1 + lag)];
-        let (is_in_order, age_ms) = (self.below(2) == 0, self.pick(&[0, 3, 100]));
         let sender = SenderId { node: 1 + self.below(2), incarnation: 1 };
         let (number, received_ms) = (self.draws, self.new.input.now_ms);
 
-        let late = is_late.then_some(ordered::Late { known: old_known, is_in_order });
-        let requests = vec![ordered::Request { age_ms, late, reply_bytes: 0, writes: vec![old] }];
+        let requests =
+            vec![ordered::Request { age_ms: 0, late: None, reply_bytes: 0, writes: vec![old] }];
         let batch = ordered::WriteBatch { sender, number, received_ms, requests };
         let old = self.old.apply(vec![Command::Batch(batch)]).remove(0);
         let CommandResult::Batch(ordered::BatchResult::Done { results: old, .. }) = old else {
             panic!("{old:?}")
         };
 
-        let late = is_late.then_some(Late { known, is_in_order });
-        let requests = vec![Request { age_ms, late, reply_bytes: 0, writes: vec![new] }];
+        let requests = vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes: vec![new] }];
         let new =
             self.new.execute(Task::Write(WriteBatch { sender, number, received_ms, requests }));
         let CommandResult::Executed(BatchResult::Done { results: new, .. }) = new else {
             panic!("{new:?}")
         };
-        self.versions.push((self.old.machine.latest_version(), self.new.machine.latest_version()));
         let (old, new) = (&old[0][0], new.decode().unwrap().remove(0).remove(0));
-        let text =
-            format!("node {}, {late:?}, age {age_ms}: {text} => {old:?}, {new:?}", sender.node);
+        let text = format!("node {}: {text} => {old:?}, {new:?}", sender.node);
         (text, is_same_result(old, new))
     }
 }
@@ -226,7 +203,7 @@ fn is_same_result(old: &ordered::WriteResult, new: WriteResult) -> bool {
             old.is_some() == new.is_some()
         }
         (Old::Changed(old, _), WriteResult::Changed(new, _)) => *old == new,
-        (Old::Removed(_), WriteResult::Hidden) | (Old::Late, WriteResult::Late) => true,
+        (Old::Removed(_), WriteResult::Hidden) => true,
         _ => false,
     }
 }

@@ -68,8 +68,17 @@ pub fn read_with_scripts(
     let absolute = time.unix_ms.max(logged).saturating_sub(now);
     let clocks = Clocks { absolute, ..machine.records.clocks() };
     let wall_ms = time.unix_ms;
-    let setup =
-        Setup { now, wall_ms, clocks, limit: 0, has_room: false, is_read_only: true, pace, seed };
+    let setup = Setup {
+        now,
+        wall_ms,
+        clocks,
+        limit: 0,
+        cached_limit: 0,
+        has_room: false,
+        is_read_only: true,
+        pace,
+        seed,
+    };
     let mut keyspace = Keyspace::new(Source::Held(machine), setup);
     keyspace.interpreter = interpreter;
     let mut results = Vec::with_capacity(transactions.len());

@@ -1,8 +1,8 @@
-//! Tests of pins, limits, `WATCH`, request ids and making room. The helper also checks for every
+//! Tests of limits, `WATCH`, request ids and making room. The helper also checks for every
 //! write that both paces give the same proposal.
 
 use super::{Pace, Source, TooSlow, execute};
-use crate::cache::command::{CommandResult, Task};
+use crate::cache::command::{Command, CommandResult, Task};
 use crate::cache::eviction::Policy;
 use crate::cache::op::{Action, Outcome, VALUE_MAX};
 use crate::cache::stream::{Refusal, Transaction, Watch, Write, WriteResult};
@@ -13,110 +13,6 @@ const LIMIT: u64 = 100_000;
 const ADD: Action = Action::Increment { by: 1 };
 /// Longer than request ids are remembered.
 const FORGOTTEN_MS: u64 = 30_000;
-
-/// Returns whether the key `k` survives a write that needs its room, and being chosen by a node.
-fn survives_eviction(lines: &[&str]) -> [bool; 2] {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    for line in lines {
-        cache.run(line);
-    }
-    let mut full = cache.clone();
-    full.input.limit = full.machine.used_bytes() + 100;
-    full.fill("other", 1);
-    let version = cache.machine.held(0, &key("k")).version;
-    cache.execute(Task::Evict(vec![(key("k"), version)]));
-    [full, cache].map(|cache| cache.length("k").is_some())
-}
-
-#[test]
-fn locks_and_counters_without_a_ttl_are_never_evicted() {
-    for (lines, is_pinned) in [
-        (&["set k me nx"][..], true),
-        (&["set k me nx px 5000"], true),
-        (&["setnx k me", "expire k 5"], true),
-        (&["set k me nx", "set k me xx px 5000"], true),
-        (&["incr k"], true),
-        (&["incr k", "set k 7"], true),
-        (&["set k me"], false),
-        (&["set k me nx", "set k you"], false),
-        (&["incr k", "expire k 5"], false),
-        (&["incr k", "set k text"], false),
-    ] {
-        assert_eq!(survives_eviction(lines), [is_pinned; 2], "{lines:?}");
-    }
-}
-
-/// Repeats a command on new keys until it is refused.
-fn fill_until_refused(cache: &mut Cache, line: impl Fn(usize) -> String) -> Refusal {
-    let refusal = (0..1_000).find_map(|n| {
-        let WriteResult::Refused(why) = cache.write(multi(&[line(n)])) else { return None };
-        Some(why)
-    });
-    refusal.unwrap()
-}
-
-#[test]
-fn lasting_pins_take_at_most_half_of_the_cache() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    assert_eq!(fill_until_refused(&mut cache, |n| format!("incr n{n}")), Refusal::LastingFull);
-    assert!((LIMIT / 2 - 500..=LIMIT / 2).contains(&cache.machine.usage(0).lasting_bytes));
-    assert_eq!(cache.write(multi(&["set l me nx"])), WriteResult::Refused(Refusal::LastingFull));
-    cache.fill("other", 1_000);
-    assert_eq!(cache.run("incr n0"), Reply::Integer(2));
-    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
-    assert_eq!(cache.write(multi(&["persist lock"])), WriteResult::Refused(Refusal::LastingFull));
-    cache.run("set plain 7");
-    assert_eq!(cache.run("incr plain"), Reply::Integer(8));
-    cache.run("del n0");
-    assert_eq!(cache.run("incr new"), Reply::Integer(1));
-}
-
-#[test]
-fn long_locks_are_refused_beyond_their_share_and_none_is_evicted() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx ex 86400"));
-    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 49));
-    let in_two_steps = multi(&["setnx both me", "expire both 86400"]);
-    assert_eq!(cache.write(in_two_steps), WriteResult::Refused(Refusal::PinsFull));
-    cache.run("setnx later me");
-    assert_eq!(cache.run("expire later 86400"), Reply::Integer(1));
-    assert_eq!(cache.run("set short me nx px 100"), Reply::OK);
-    cache.fill("other", 1_000);
-    for name in ["l0", "later", "short"] {
-        assert!(cache.length(name).is_some(), "{name} was evicted");
-    }
-}
-
-#[test]
-fn locks_that_expire_later_leave_room_for_short_locks_and_rate_limiters() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    for n in 0..400 {
-        cache.write(multi(&[format!("setnx s{n} 1")]));
-        cache.run(&format!("expire s{n} 86400"));
-    }
-    assert_eq!(cache.machine.pinned_bytes() / 1_000, 60);
-    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
-    let counted = cache.write(multi(&["set hits 0 nx ex 86400", "incr hits"]));
-    assert_eq!(counted, WriteResult::Replies(vec![Reply::OK, Reply::Integer(1)]));
-}
-
-#[test]
-fn counters_and_long_pins_together_leave_room_for_locks_and_values() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    fill_until_refused(&mut cache, |n| format!("set s{n} 1 nx ex 86400"));
-    assert_eq!(fill_until_refused(&mut cache, |n| format!("incr n{n}")), Refusal::LastingFull);
-    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
-    assert_eq!(cache.run(&set("page", 5_000)), Reply::OK);
-}
-
-#[test]
-fn short_locks_are_refused_beyond_their_share_until_some_expire() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
-    let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx px 100"));
-    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 74));
-    cache.wait(100);
-    assert_eq!(cache.run("set new me nx px 100"), Reply::OK);
-}
 
 #[test]
 fn one_request_id_changes_each_key_once() {
@@ -129,7 +25,7 @@ fn one_request_id_changes_each_key_once() {
 
 #[test]
 fn a_value_that_can_never_fit_evicts_no_other_key() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    let mut cache = Cache::declared(LIMIT);
     cache.fill("k", 100);
     let results = cache.request(vec![multi(&["set a 1"]), multi(&[set("large", 200_000)])]);
     assert!(matches!(results[1], WriteResult::Refused(Refusal::NoRoom(_))), "{results:?}");
@@ -152,7 +48,7 @@ fn a_refused_transaction_keeps_the_value_that_it_reads_and_deletes() {
 fn a_large_transaction_is_invisible_until_its_last_piece() {
     let mut cache = Cache::new(Policy::Evict, 0);
     let lines: Vec<_> = (0..5).map(|n| set(&format!("k{n}"), VALUE_MAX)).collect();
-    cache.outbox.submit(vec![multi(&lines)], 0, 0);
+    cache.outbox.submit(0, vec![multi(&lines)], 0, 0);
     let batch = cache.outbox.send(0).unwrap();
     let entries = cache.propose(&[Task::Write(batch)]).entries;
     let keys = entries.into_iter().map(|entry| {
@@ -169,7 +65,7 @@ fn a_key_that_a_large_transaction_renews_does_not_expire_between_its_pieces() {
     cache.run("set lock me px 100");
     let mut lines: Vec<_> = (0..5).map(|n| set(&format!("k{n}"), VALUE_MAX)).collect();
     lines.push("pexpire lock 60000".to_owned());
-    cache.outbox.submit(vec![multi(&lines)], 0, 0);
+    cache.outbox.submit(0, vec![multi(&lines)], 0, 0);
     let batch = cache.outbox.send(0).unwrap();
     let entries = cache.propose(&[Task::Write(batch)]).entries;
     cache.wait(200);
@@ -217,7 +113,7 @@ fn an_error_of_a_command_undoes_nothing_but_a_forbidden_key_undoes_all() {
 #[test]
 fn a_long_transaction_needs_the_slow_pace() {
     let mut cache = Cache::new(Policy::Evict, 0);
-    cache.outbox.submit(vec![multi(&vec!["incr n"; 5_000])], 0, 0);
+    cache.outbox.submit(0, vec![multi(&vec!["incr n"; 5_000])], 0, 0);
     let tasks = [Task::Write(cache.outbox.send(0).unwrap())];
     let quick = execute(Source::Held(&cache.machine), cache.input, &tasks, Pace::Quick);
     assert_eq!(quick.err(), Some(TooSlow));
@@ -319,7 +215,8 @@ fn a_delayed_change_runs_only_if_no_copy_can_have_been_forgotten() {
 
 /// Returns a full cache with 100 lasting keys, and 10 000 that have expired and are not swept yet.
 fn full_of_expired_keys(policy: Policy) -> Cache {
-    let mut cache = Cache::new(policy, 0);
+    let mut cache = Cache::declared(0);
+    cache.apply(vec![Command::SetPolicy { policy, if_none: false }]);
     cache.fill("lasting", 100);
     cache.request((0..10_000).map(|n| multi(&[format!("set k{n} 1 px 200")])).collect());
     cache.input.limit = cache.machine.used_bytes();

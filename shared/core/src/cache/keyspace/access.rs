@@ -1,15 +1,18 @@
 //! Runs Redis commands, and gives their handlers access to keys and strings.
 
-use super::{Change, Keyspace, Stop};
-use crate::cache::effect::Content;
+use std::sync::Arc;
+
+use super::{Change, Keyspace, Method, Stop};
+use crate::cache::effect::{Cause, Content};
 use crate::cache::item::{Expiry, Held};
 use crate::cache::op::{Bytes, Key, VALUE_MAX, Value};
-use crate::cache::pins::Method;
 use crate::cache::records::LastWrite;
 use crate::cache::stream::{Refusal, Transaction, Watch, WriteResult};
 use crate::cache::uses::hash_of;
+use crate::compat::format::Rule;
 use crate::problem::is_probe_name;
-use crate::resp::keys::encode_cache_key;
+use crate::resp::call::Call;
+use crate::resp::keys::{encode_cache_key, is_shortened};
 use crate::resp::reply::Reply;
 use crate::resp::table::Command;
 
@@ -26,9 +29,7 @@ impl Keyspace<'_> {
         let mut replies = Vec::with_capacity(transaction.calls.len());
         let mut bytes = 0;
         for call in transaction.calls.iter() {
-            self.db = call.db();
-            let words: Vec<&[u8]> = call.words().collect();
-            let reply = self.call(call.command(), words.get(1..).unwrap_or_default());
+            let reply = self.execute(call);
             bytes += reply.size();
             if bytes > REPLIES_MAX {
                 self.stop(Stop::Refused(Refusal::RepliesTooLong));
@@ -39,6 +40,18 @@ impl Keyspace<'_> {
             replies.push(reply);
         }
         WriteResult::Replies(replies)
+    }
+
+    /// Runs one command in its database.
+    pub(crate) fn execute(&mut self, call: &Call) -> Reply {
+        self.db = call.db();
+        let words: Vec<&[u8]> = call.words().collect();
+        self.call(call.command(), words.get(1..).unwrap_or_default())
+    }
+
+    /// Returns the database of the current command.
+    pub(crate) const fn db(&self) -> u8 {
+        self.db
     }
 
     /// Runs one command in the current database.
@@ -57,13 +70,10 @@ impl Keyspace<'_> {
         }
         // The key may have been created, and have expired or been removed since.
         let is_newer = self.stored(key).as_ref().is_some_and(|it| it.record.version > *version);
-        let (was_removed, examined) = self
-            .source
-            .read(|machine| machine.records.removed.may_have_existed_after(key, *version));
         is_newer
-            || was_removed
-            || self.spend((examined + self.removed.len()) / 64).is_err()
-            || self.removed.iter().any(|(removed, at)| at > version && removed == key)
+            || self.source.read(|machine| machine.records.removed.of(key).existed) > *version
+            || self.spend(self.removed.len() / 64).is_err()
+            || self.removed.iter().any(|(removed, it)| it.existed > *version && removed == key)
     }
 
     /// Returns the cache key for a name in the current database.
@@ -85,6 +95,9 @@ impl Keyspace<'_> {
         if self.is_writing && is_probe_name(key.as_str()) {
             let text = format!("the name {key} is reserved for `dsctl doctor` (use another name)");
             return Err(Reply::refusal(text));
+        }
+        if self.is_writing && is_shortened(name, &key) && self.format.has(Rule::WholeKeyNames) {
+            self.names.insert(key.clone(), Arc::new(name.into()));
         }
         Ok(key)
     }
@@ -163,8 +176,7 @@ impl Keyspace<'_> {
             self.delete(key);
             return;
         }
-        let method = self.method_in_script(key, bytes.as_slice(), method, expiry);
-        let is_edit = matches!(method, Method::Count | Method::Edit) && expiry == Expiry::Kept;
+        let is_edit = method == Method::Edit && expiry == Expiry::Kept;
         let tags = is_edit.then(|| Some(self.record(key)?.value.tags.clone())).flatten();
         let content = Content::Value(Value { bytes, tags: tags.unwrap_or_default() });
         self.write(key, Change { content, method, expiry, last: LastWrite::default() });
@@ -202,6 +214,12 @@ impl Keyspace<'_> {
             self.write(key, Change { content, method, expiry, last: LastWrite::default() });
         }
         true
+    }
+
+    /// Drops what is left of a missing key whose source has changed: its stale value and its load.
+    pub(crate) fn forget(&mut self, key: &Key) {
+        self.remove(key, Cause::Expired);
+        self.cancel_load(key);
     }
 
     /// Deletes a key, and returns whether it existed.

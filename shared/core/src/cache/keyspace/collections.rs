@@ -5,12 +5,11 @@
 
 use std::sync::Arc;
 
-use super::{Change, Keyspace};
+use super::{Change, Keyspace, Method};
 use crate::cache::collection::{self, Collection, Hash, Kind, List, Set, SortedSet};
 use crate::cache::effect::Content;
 use crate::cache::item::Expiry;
 use crate::cache::op::Key;
-use crate::cache::pins::Method;
 use crate::cache::records::LastWrite;
 use crate::resp::reply::Reply;
 
@@ -72,6 +71,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         self.totals.drained += usize::from(!change.adds_data());
+        self.totals.produced += usize::from(change.creates() == Some(Kind::List));
         if let (Some((kind, length)), collection::Change::RemoveRanks { start, .. }) =
             (before, &change)
         {
@@ -104,7 +104,7 @@ impl Keyspace<'_> {
         let expiry = moment.or(source.ttl_ms.map(Expiry::After)).filter(|_| with_ttl);
         let (content, last) = (Content::Copy(from.clone()), LastWrite::default());
         let expiry = expiry.unwrap_or(Expiry::Never);
-        self.write(to, Change { content, method: Method::Replace, expiry, last });
+        self.write(to, Change { content, method: Method::Overwrite, expiry, last });
         true
     }
 }

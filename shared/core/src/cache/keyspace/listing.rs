@@ -1,11 +1,11 @@
 //! Operations on many keys: listings, flushes and invalidations.
 
 use std::borrow::Cow;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use super::{Keyspace, QUICK_WORK, Setup, Stop};
 use crate::cache::collection::Kind;
-use crate::cache::command::Selector;
+use crate::cache::command::{PAGE_BYTES, Selector};
 use crate::cache::effect::Effect;
 use crate::cache::executor::Pace;
 use crate::cache::op::{Key, Value};
@@ -35,13 +35,13 @@ impl Keyspace<'_> {
             let new = changed.iter().filter(has_prefix).filter(|key| applied.get(*key).is_none());
             let old = applied.keys_from(Bound::Included(&prefix)).take_while(has_prefix);
             for key in old.chain(new) {
-                let Some(name) = self.name_if_matching(key, pattern)? else { continue };
+                let changed = self.entries.get(key).map(|entry| entry.record.clone());
                 let record = if self.entries.contains_key(key) {
-                    self.entries.get(key).map(|entry| &entry.record)
+                    changed.as_ref()
                 } else {
                     applied.get(key)
                 };
-                if record.is_some_and(|record| self.absence(key, record).is_none()) {
+                if let Some(name) = self.name_if_matching(key, record, pattern)? {
                     found.push((key.clone(), name.into_owned()));
                 }
             }
@@ -65,19 +65,18 @@ impl Keyspace<'_> {
             let name = record.kind().map_or("string", Kind::as_str);
             wanted_type.is_none_or(|wanted| wanted == name.as_bytes())
         };
-        let (mut names, mut last) = (Vec::new(), None::<&Key>);
+        let (mut names, mut bytes, mut last) = (Vec::new(), 0, None::<&Key>);
         for prefix in self.prefixes_for(pattern) {
             let from =
                 if after < &*prefix { Bound::Included(&*prefix) } else { Bound::Excluded(after) };
             for key in applied.keys_from(from).take_while(|key| key.as_str().starts_with(&prefix)) {
-                if names.len() == PAGE_NAMES || self.work >= end {
+                if names.len() == PAGE_NAMES || self.work >= end || bytes > PAGE_BYTES {
                     return Ok((names, last.cloned()));
                 }
                 last = Some(key);
-                if let Some(name) = self.name_if_matching(key, pattern)?
-                    && let Some(record) = applied.get(key).filter(has_type)
-                    && self.absence(key, record).is_none()
-                {
+                let record = applied.get(key).filter(has_type);
+                if let Some(name) = self.name_if_matching(key, record, pattern)? {
+                    bytes += name.len();
                     names.push(Reply::bulk(name));
                 }
             }
@@ -92,18 +91,22 @@ impl Keyspace<'_> {
         all.iter().flat_map(|it| keys::intersect_prefixes(it, own)).map(str::to_owned).collect()
     }
 
-    /// Returns the Redis name of a key of the current database that matches a pattern.
+    /// Returns the Redis name of a key of the current database that exists and matches a pattern.
     fn name_if_matching<'k>(
         &mut self,
         key: &'k Key,
+        record: Option<&'k Record>,
         pattern: &[u8],
     ) -> Result<Option<Cow<'k, [u8]>>, Reply> {
         self.work += 1;
-        self.spend_bytes(pattern.len() * key.as_str().len())?;
+        let record = record.filter(|record| self.absence(key, record).is_none());
         let name = keys::decode_cache_key(key.as_str()).filter(|(db, _)| *db == self.db);
-        let is_wanted =
-            |name: &Cow<'_, [u8]>| glob::matches(pattern, name) && !is_probe_name(key.as_str());
-        Ok(name.map(|(_, name)| name).filter(is_wanted))
+        let Some((record, (_, name))) = record.zip(name) else {
+            return self.spend(0).and(Ok(None));
+        };
+        let name = record.name.as_deref().map_or(name, |whole| whole.as_slice().into());
+        self.spend_bytes(pattern.len() * name.len())?;
+        Ok((glob::matches(pattern, &name) && !is_probe_name(key.as_str())).then_some(name))
     }
 
     /// Returns the number of keys in the current database, or `None` if only a listing can tell.
@@ -146,11 +149,19 @@ impl Keyspace<'_> {
         let (prefixes, outside) = keys::flush_scope(db, self.rights.prefixes.as_deref());
         let scope = Scope::new(prefixes.into_iter().map(Selector::Prefix).collect(), outside);
         let (id, Ok(by)) = (self.random(), Name::parse("node", "transaction")) else { return };
-        self.hide(id, by, scope, false);
+        self.hide(id, by, scope, false, None);
     }
 
-    /// Hides the keys in a scope, unless the removal with this id has begun already.
-    pub(in crate::cache) fn hide(&mut self, id: u64, by: Name, scope: Scope, is_counted: bool) {
+    /// Hides the keys in a scope, unless the removal with this id has begun already. With `up_to`,
+    /// spares the values with a higher version.
+    pub(in crate::cache) fn hide(
+        &mut self,
+        id: u64,
+        by: Name,
+        scope: Scope,
+        is_counted: bool,
+        up_to: Option<u64>,
+    ) {
         let (is_known, replaceable) =
             self.source.read(|it| (it.knows_removal(id), it.replaceable_removal(&scope)));
         if is_known || self.removals.iter().any(|removal| removal.id == id) {
@@ -160,7 +171,7 @@ impl Keyspace<'_> {
             let Effect::Hide { removal, is_counted: false, .. } = effect else { return None };
             (removal.scope == scope).then_some(removal.id)
         });
-        let replaces = of_this_run.or(replaceable).filter(|_| !is_counted);
+        let replaces = of_this_run.or(replaceable).filter(|_| !is_counted && up_to.is_none());
         // The overlay keeps replaced removals for an undo, and every lookup checks them all.
         if self.removals.len() >= REMOVALS_MAX && (replaces.is_none() || of_this_run.is_some()) {
             return if self.checkpoint.removals > 0 {
@@ -170,16 +181,28 @@ impl Keyspace<'_> {
             };
         }
         let bytes = scope.size();
-        let removal = Removal { id, by, scope, up_to: self.totals.version };
+        let up_to = self.totals.version.min(up_to.unwrap_or(u64::MAX));
+        let removal = Removal { id, by, scope, up_to };
+        // A write that knows a higher version than `up_to` has then arrived after the removal.
+        self.totals.version += 1;
         self.removals.push(removal.clone());
         self.log(Effect::Hide { removal, is_counted, replaces }, bytes);
     }
 
-    /// Returns whether an invalidation since a load began may cover its key with this value.
-    pub(in crate::cache) fn is_invalidated(&self, ticket: u64, key: &Key, value: &Value) -> bool {
-        let covers =
-            |it: &Removal| it.up_to >= ticket && it.scope.contains(key.as_str(), &value.tags);
+    /// Returns whether a flush or an invalidation that has begun in these versions may cover a key
+    /// with this value.
+    pub(in crate::cache) fn is_invalidated(
+        &self,
+        versions: Range<u64>,
+        key: &Key,
+        value: &Value,
+    ) -> bool {
+        let covers = |it: &Removal| {
+            versions.contains(&it.up_to) && it.scope.contains(key.as_str(), &value.tags)
+        };
         self.removals.iter().any(covers)
-            || self.source.read(|it| it.invalidations.may_cover_key_since(ticket, key, value))
+            || self
+                .source
+                .read(|it| it.invalidations.may_cover_key_since(versions.start, key, value))
     }
 }

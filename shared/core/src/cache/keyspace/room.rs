@@ -1,16 +1,11 @@
 //! Keeps transactions within their limits, and the cache within its own.
 
-use super::{Entry, Keyspace, Stop, Totals};
-use crate::cache::collection::Kind;
+use super::{Keyspace, Stop, Totals};
 use crate::cache::effect::Cause;
-use crate::cache::eviction::Policy;
-use crate::cache::exempt::{
-    self, EXEMPT_PERCENT, Exempt, NEW_COLLECTION_MS, NEWLY_EXEMPT_PERCENT, RESERVE_PERCENT,
-    database_of,
-};
+use crate::cache::eviction::{DATA_PERCENT, Policy};
 use crate::cache::op::Key;
-use crate::cache::pins::{self, ALL_PINS_PERCENT, LASTING_PERCENT, PINNED_PERCENT, Pin};
 use crate::cache::stream::Refusal;
+use crate::limits::memory::percent_of;
 use crate::limits::tunable_limit::TunableLimit;
 
 /// Maximum size of the effects of a transaction.
@@ -20,14 +15,16 @@ const EFFECT_BYTES_MAX: usize = 16 << 20;
 const CHANGES_MAX: usize = 250_000;
 /// Number of expired keys that a transaction removes before it leaves the rest to the sweep.
 static EXPIRED_MAX: TunableLimit = TunableLimit::new("cache: removals of a write", 1, 4_096);
-
-/// A transaction that drains a collection may exceed the limit by one part in this many.
+/// A transaction that helps to drain the cache may exceed the limit by one part in this many.
 const DRAINING_DIVISOR: u64 = 10;
 
 impl Keyspace<'_> {
     /// Stops a transaction that has become too large.
     pub(super) fn check_size(&mut self) {
         let before = self.checkpoint.totals;
+        if self.returns_elements() {
+            return;
+        }
         if self.totals.effect_bytes - before.effect_bytes > EFFECT_BYTES_MAX {
             self.abort(format!("it would write more than {EFFECT_BYTES_MAX} bytes"));
         } else if self.totals.changes - before.changes > CHANGES_MAX {
@@ -38,137 +35,47 @@ impl Keyspace<'_> {
     /// Makes room for the transaction that has just run, or stops it.
     pub(super) fn check_limits(&mut self) {
         self.check_size();
-        let before = self.checkpoint.totals;
-        let is_beyond_share =
-            self.totals.sizes.lasting > before.sizes.lasting && self.lasting_pins_exceed_share(0);
-        if self.totals.additions > before.additions && !self.setup.has_room && !self.drains() {
+        if self.stop.is_some() || self.returns_elements() {
+            return;
+        }
+        let adds = self.totals.additions > self.checkpoint.totals.additions;
+        if adds && !self.setup.has_room && !self.helps_to_drain() {
             self.stop(Stop::Refused(Refusal::NodesFull));
-        } else if self.totals.sizes.pinned > before.sizes.pinned && self.new_lock_exceeds_share() {
-            self.stop(Stop::Refused(Refusal::PinsFull));
-        } else if is_beyond_share && self.has_new_lasting_pin() {
-            let stop = self.wait_for_sweep().unwrap_or(Stop::Refused(Refusal::LastingFull));
-            self.stop(stop);
-        } else if self.stop.is_none() && self.setup.limit > 0 {
-            self.check_exempt_databases();
-            self.make_room(self.used(&before));
+        } else if self.setup.limit > 0 {
+            self.make_room_for_data();
+            self.make_room_for_cached_values();
         }
     }
 
-    /// Returns whether the transaction has removed elements from a collection. It may then add a
-    /// little, so that a full cache can be drained by moving jobs from one key to another.
-    pub(in crate::cache) const fn drains(&self) -> bool {
+    /// Lets the transaction use the room that is kept for workers.
+    pub(crate) const fn count_as_worker(&mut self) {
+        self.totals.of_workers += 1;
+    }
+
+    /// Returns whether the transaction undoes a pop. No limit refuses that, or its job would be lost.
+    const fn returns_elements(&self) -> bool {
+        self.totals.returns > self.checkpoint.totals.returns
+    }
+
+    /// Returns whether the transaction has removed elements from a collection.
+    pub(super) const fn drains(&self) -> bool {
         self.totals.drained > self.checkpoint.totals.drained
     }
 
-    /// Returns whether a key's database is exempt from eviction.
-    pub(in crate::cache) fn is_exempt(&self, key: &Key) -> bool {
-        self.totals.sizes.tallies.exempt().contains(database_of(key))
+    /// Returns whether the transaction sets a whole value or pushes onto a list, as producers do.
+    const fn produces(&self) -> bool {
+        self.totals.produced > self.checkpoint.totals.produced
     }
 
-    /// Stops a transaction that makes the exempt databases grow beyond their share.
-    fn check_exempt_databases(&mut self) {
-        let exempt = self.totals.sizes.tallies.exempt();
-        if exempt == Exempt::NONE {
-            return;
-        }
-        let (before, after) = (self.checkpoint.totals.sizes.tallies, self.totals.sizes.tallies);
-        let has_grown =
-            |db: &usize| exempt.contains(*db) && after.unpinned.get(*db) > before.unpinned.get(*db);
-        let grown = (0..exempt::COUNT).find(has_grown).filter(|_| !self.drains());
-        let Some(db) = grown.filter(|_| after.bytes_of(exempt) > before.bytes_of(exempt)) else {
-            return;
-        };
-        let kept =
-            |it: &Totals| it.sizes.pinned + it.mark_bytes + it.sizes.tallies.bytes_of(exempt);
-        let percent = match self.share(EXEMPT_PERCENT) {
-            Some(share) if kept(&self.totals) <= share => return,
-            _ if self.may_use_reserve() => RESERVE_PERCENT,
-            _ if self.is_newly_exempt(db) => NEWLY_EXEMPT_PERCENT,
-            _ => EXEMPT_PERCENT,
-        };
-        let Some(share) = self.share(percent) else { return };
-        while kept(&self.totals) > share && self.spend(1).is_ok() {
-            if !self.remove_expired() {
-                let refusal = || Stop::Refused(Refusal::ExemptFull(self.exempting_collection(db)));
-                self.stop(self.wait_for_sweep().unwrap_or_else(refusal));
-            }
-        }
-    }
-
-    /// Returns whether the transaction has written only hashes, sets and sorted sets.
-    fn may_use_reserve(&self) -> bool {
-        let changed = self.checkpoint.entries.iter();
-        changed
-            .filter_map(|(key, _)| self.entries.get(key))
-            .all(|entry| entry.record.kind().is_some_and(|kind| kind != Kind::List))
-    }
-
-    /// Returns whether only new collections make a database exempt.
-    fn is_newly_exempt(&self, db: usize) -> bool {
-        // These times are 0 if they are unknown, and an earlier leader's clock may have been ahead.
-        let now = self.acceptance.at_ms;
-        let is_new = |created: u64| created > 0 && created.abs_diff(now) < NEW_COLLECTION_MS;
-        self.source.read(|machine| {
-            machine.records.first_lasting_collections(db).all(|(_, it)| is_new(it.accepted_ms))
-        })
-    }
-
-    fn exempting_collection(&self, db: usize) -> Option<Key> {
-        let is_new = |(key, entry): &(&Key, &Option<Entry>)| {
-            database_of(key) == db
-                && entry.as_ref().is_some_and(|it| it.record.is_lasting_collection())
-        };
-        let applied = self.source.read(|machine| machine.records.exempting_collection(db).cloned());
-        applied.or_else(|| self.entries.iter().find(is_new).map(|(key, _)| key.clone()))
-    }
-
-    /// Returns whether all pins, with `more` bytes, exceed their common share.
-    fn all_pins_exceed_share(&self, more: u64) -> bool {
-        let pinned = self.totals.sizes.pinned + self.totals.mark_bytes + more;
-        self.share(ALL_PINS_PERCENT).is_some_and(|share| pinned > share)
-    }
-
-    /// Returns whether the pins without a time to live, with `more` bytes, have too little room.
-    pub(super) fn lasting_pins_exceed_share(&self, more: u64) -> bool {
-        self.share(LASTING_PERCENT).is_some_and(|share| self.totals.sizes.lasting + more > share)
-            || self.all_pins_exceed_share(more)
-    }
-
-    /// Returns whether the transaction leaves a new lock for which the pins have no room. Only its
-    /// result counts, because a rate limiter's script creates a key like a lock and then counts in it.
-    fn new_lock_exceeds_share(&mut self) -> bool {
-        let is_lock = |entry: &&Entry| entry.pin() == Some(Pin::Lock);
-        let percent = (self.checkpoint.entries.iter())
-            .filter(|(_, before)| before.as_ref().and_then(Entry::pin) != Some(Pin::Lock))
-            .filter_map(|(key, _)| self.entries.get(key).filter(is_lock))
-            .map(|it| {
-                pins::percent_for_lock(self.time_left(&it.record), it.record.collection.is_some())
-            })
-            .min();
-        percent.is_some_and(|percent| {
-            self.expiring_pins_reach(percent)
-                || (percent == PINNED_PERCENT && self.all_pins_exceed_share(0))
-        })
-    }
-
-    /// Returns whether the transaction has given a key a pin without a time to live.
-    fn has_new_lasting_pin(&self) -> bool {
-        let is_lasting = |entry: Option<&Entry>| {
-            entry.is_some_and(|entry| entry.traits.is_lock && entry.record.until.is_none())
-        };
-        self.checkpoint
-            .entries
-            .iter()
-            .any(|(key, before)| !is_lasting(before.as_ref()) && is_lasting(self.entries.get(key)))
+    /// Returns whether the transaction moves a job, may record one that was just popped, or only
+    /// sets times to live.
+    fn helps_to_drain(&self) -> bool {
+        let adds = self.totals.additions > self.checkpoint.totals.additions;
+        self.drains() || (!self.produces() && (!adds || self.source.read(|it| !it.pops.is_empty())))
     }
 
     fn evicts(&self) -> bool {
         self.policy == Policy::Evict && self.setup.limit > 0
-    }
-
-    /// Returns a share of the limit, or `None` if the cache has no shares because it does not evict.
-    fn share(&self, percent: u64) -> Option<u64> {
-        self.evicts().then_some(self.setup.limit / 100 * percent)
     }
 
     /// Returns the size of all keys, as counted for the limit.
@@ -177,47 +84,89 @@ impl Keyspace<'_> {
         if self.policy == Policy::Legacy { sizes.bytes } else { sizes.cost + mark_bytes }
     }
 
+    /// Returns the size of the keys that may be evicted.
+    fn cached(&self, totals: &Totals) -> u64 {
+        if self.evicts() { totals.sizes.evictable } else { 0 }
+    }
+
+    fn data(&self, totals: &Totals) -> u64 {
+        self.used(totals).saturating_sub(self.cached(totals))
+    }
+
+    /// Returns how much cached values may take: their own limit, or what the data leaves.
+    fn cached_max(&self, totals: &Totals) -> u64 {
+        let left = self.setup.limit.saturating_sub(self.data(totals));
+        if self.setup.cached_limit > 0 { left.min(self.setup.cached_limit) } else { left }
+    }
+
     pub(in crate::cache) fn used_bytes(&self) -> u64 {
         self.used(&self.totals)
     }
 
-    /// Returns how many more bytes fit before keys are evicted, or `None` if none ever are.
+    /// Returns how many more bytes fit before keys are evicted, or `None` if none can be.
     pub(in crate::cache) fn room(&self) -> Option<u64> {
-        self.evicts().then(|| self.setup.limit.saturating_sub(self.used_bytes()))
+        let cached = self.cached(&self.totals);
+        (cached > 0).then(|| self.cached_max(&self.totals).saturating_sub(cached))
     }
 
-    /// Frees what the transaction has added beyond the limit: by expired keys, then by hidden ones,
-    /// and only then by eviction.
-    fn make_room(&mut self, before: u64) {
-        let (limit, growth) = (self.setup.limit, self.used_bytes().saturating_sub(before));
+    /// Stops a transaction that makes the data grow too far, unless expired keys make up for it.
+    fn make_room_for_data(&mut self) {
+        let (before, limit) = (self.checkpoint.totals, self.setup.limit);
+        let growth = self.data(&self.totals).saturating_sub(self.data(&before));
+        let for_producers = percent_of(limit, DATA_PERCENT);
+        if growth == 0 || self.data(&self.totals) <= for_producers {
+            return;
+        }
+        let most = match (self.helps_to_drain(), self.produces()) {
+            (true, _) => limit.saturating_add(limit / DRAINING_DIVISOR),
+            (false, true) if self.totals.of_workers == before.of_workers => for_producers,
+            (false, _) => limit,
+        };
+        while self.data(&self.totals) > most && self.spend(1).is_ok() {
+            if !self.remove_expired() {
+                let full = Refusal::Full { used: self.used(&before), limit };
+                let refusal = if self.evicts() { Refusal::NoRoom(growth) } else { full };
+                let wait = self.wait_for_sweep();
+                self.has_refused_worker |= wait.is_none() && most > limit && !self.drains();
+                self.stop(wait.unwrap_or(Stop::Refused(refusal)));
+            }
+        }
+    }
+
+    /// Frees the cached values that no longer fit: expired ones, then hidden ones, and only then by
+    /// eviction.
+    fn make_room_for_cached_values(&mut self) {
+        let excess =
+            |it: &Self, totals: &Totals| it.cached(totals).saturating_sub(it.cached_max(totals));
         // After the limit was lowered, the nodes evict the excess, and a write frees only its part.
-        let most = if self.evicts() { limit.max(before) } else { limit };
-        while growth > 0 && self.used_bytes() > most && self.spend(1).is_ok() {
+        let (before, after) = (self.checkpoint.totals, self.totals);
+        let allowed = excess(self, &before);
+        while excess(self, &self.totals) > allowed && self.spend(1).is_ok() {
             if self.remove_expired() {
                 continue;
             }
-            let may_exceed = self.drains() && self.used_bytes() <= limit + limit / DRAINING_DIVISOR;
             // A removal of this entry may be tiny, and waiting for each would starve the writes.
             let has_hidden = self.source.read(|machine| !machine.hiding_removals().is_empty());
             let stop = match self.wait_for_sweep() {
-                Some(_) if !has_hidden && self.evicts() && self.evict_next() => continue,
+                Some(stop) if has_hidden => stop,
+                _ if self.evict_next() => continue,
                 Some(stop) => stop,
-                None if self.evicts() && self.evict_next() => continue,
-                None if may_exceed => return,
-                None if !self.evicts() => Stop::Refused(Refusal::Full { used: before, limit }),
                 // The keys that this entry has written can be evicted by the next one.
-                None if self.checkpoint.totals.changes > 0 => Stop::Interrupted,
-                None => Stop::Refused(Refusal::NoRoom(growth)),
+                None if before.changes > 0 => Stop::Interrupted,
+                None => {
+                    let growth = self.used(&after).saturating_sub(self.used(&before));
+                    Stop::Refused(Refusal::NoRoom(growth))
+                }
             };
             self.stop(stop);
         }
     }
 
-    /// Returns `Interrupted` if the machine's sweep is about to free room.
+    /// Returns `Interrupted` if the machine is about to free room, or to find more cached values.
     fn wait_for_sweep(&self) -> Option<Stop> {
         let now = self.setup.now;
         let is_sweeping = self.checkpoint.removals > 0
-            || self.source.read(|machine| machine.marks.has_expired(now));
+            || self.source.read(|it| it.marks.has_expired(now) || it.records.is_classifying());
         is_sweeping.then_some(Stop::Interrupted)
     }
 
@@ -239,16 +188,23 @@ impl Keyspace<'_> {
     /// Tries the next candidate for eviction. Returns false if there is none.
     fn evict_next(&mut self) -> bool {
         let rank = self.totals.next_victim;
-        let exempt = self.totals.sizes.tallies.exempt();
-        let victim = self.source.read(|it| it.records.evictable.victim(exempt, rank).cloned());
+        let victim = self.source.read(|it| it.records.evictable.victim(rank).cloned());
         self.totals.next_victim += 1;
         victim.map(|(version, key)| self.evict(&key, version)).is_some()
     }
 
+    /// Returns whether a key holds a cached value, and the policy lets it be evicted.
+    pub(in crate::cache) fn may_evict(&mut self, key: &Key) -> bool {
+        self.policy == Policy::Evict
+            && self.entry(key).is_some()
+            && (self.entries.get(key))
+                .is_some_and(|it| self.declared.is_cached(key, &it.record, it.traits))
+    }
+
     /// Evicts a key if it still has this version, and returns whether it did.
     fn evict(&mut self, key: &Key, version: u64) -> bool {
-        let is_victim = !self.is_exempt(key)
-            && self.entry(key).is_some_and(|it| it.record.version == version && !it.traits.is_lock);
+        let is_victim =
+            self.may_evict(key) && self.record(key).is_some_and(|it| it.version == version);
         if is_victim {
             self.remove(key, Cause::Evicted);
         }
@@ -270,22 +226,5 @@ impl Keyspace<'_> {
             evicted += u64::from(self.used_bytes() > target && self.evict(key, *version));
         }
         evicted
-    }
-
-    /// Returns whether locks with a time to live, fences and loads use at least `percent` of an
-    /// evicting cache. Removes expired keys as needed to decide that.
-    pub(in crate::cache) fn expiring_pins_reach(&mut self, percent: u64) -> bool {
-        let Some(share) = self.share(percent) else { return false };
-        while self.stop.is_none() {
-            let Totals { sizes, mark_bytes, .. } = self.totals;
-            if sizes.pinned.saturating_sub(sizes.lasting) + mark_bytes < share {
-                return false;
-            }
-            if !self.remove_expired() {
-                self.wait_for_sweep().into_iter().for_each(|stop| self.stop(stop));
-                break;
-            }
-        }
-        true
     }
 }

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{Keyspace, Stop};
-use crate::cache::item::Expiry;
 use crate::cache::op::{Key, VALUE_MAX};
-use crate::cache::pins::{self, Method};
 use crate::cache::scripts::{Host, HostStop};
 use crate::cache::stream::Refusal;
 use crate::resp::client::parse_database;
 use crate::resp::info::REDIS_VERSION;
 use crate::resp::keys::encode_cache_key;
 use crate::resp::reply::{Reply, argument_excerpt};
-use crate::resp::table::{self, Command, Intent, Kind};
+use crate::resp::table::{self, Kind};
 use crate::resp::unsupported::exists_in_redis;
 
 /// What is known about the script that is running.
@@ -77,22 +75,7 @@ impl ScriptHost<'_, '_> {
         if command.kind == Kind::Flush && !self.keyspace.rights.may_flush {
             self.keyspace.stop(Stop::Refused(Refusal::ScriptFlushes));
         }
-        self.record_command(command, arguments);
         Ok(self.keyspace.call(command, arguments))
-    }
-
-    fn record_command(&mut self, command: &'static Command, arguments: &[&[u8]]) {
-        let Keyspace { running: Some(running), blind_writes, db, .. } = &mut *self.keyspace else {
-            return;
-        };
-        let Some(blind_writes) = blind_writes else { return };
-        let intent = command.intent(|| arguments.to_vec());
-        if matches!(intent, Intent::Replace | Intent::Remove) {
-            let names = command.key_names(arguments).into_iter();
-            let keys = names.filter_map(|name| encode_cache_key(*db, name).ok());
-            let blind = keys.filter(|key| !running.inspected.contains(key));
-            blind_writes.extend(blind.map(|key| (key, intent)));
-        }
     }
 
     /// Returns the Unix time of the script. The scripts of a batch share one wall time, but rate
@@ -131,31 +114,5 @@ impl ScriptHost<'_, '_> {
             )),
             _ => Reply::error("This Redis command is not allowed from script"),
         })
-    }
-}
-
-impl Keyspace<'_> {
-    /// Returns the method of a script's write. A script tests its conditions itself, so a plain
-    /// `SET` of a key that it has read may take or renew a lock.
-    ///
-    /// Only a write with a time to live takes one, and not of a number, as rate limiters store.
-    pub(super) fn method_in_script(
-        &mut self,
-        key: &Key,
-        value: &[u8],
-        method: Method,
-        expiry: Expiry,
-    ) -> Method {
-        let is_inspected = self.running.as_ref().is_some_and(|it| it.inspected.contains(key));
-        if method != Method::Overwrite || !is_inspected {
-            return method;
-        }
-        if self.exists(key) {
-            Method::Replace
-        } else if expiry != Expiry::Never && !pins::is_count(value) {
-            Method::Take
-        } else {
-            method
-        }
     }
 }

@@ -71,6 +71,9 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
     for (seed, kinds) in (0..200_u64).flat_map(|seed| KINDS.map(|kinds| (seed, kinds))) {
         let policy = if seed.is_multiple_of(4) { Policy::Refuse } else { Policy::Evict };
         let mut cache = Cache::new(policy, 5_000);
+        if policy == Policy::Evict {
+            cache.declare(if seed % 4 == 1 { "k1,k2,k3" } else { "0" });
+        }
         for number in 0..30 {
             let random = hash_of(seed, &number);
             let elapsed_ms = if random.is_multiple_of(40) { FENCE_MS } else { random % 100 };
@@ -81,6 +84,7 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
                 wall_ms: now,
                 clocks: before.records.clocks(),
                 limit: cache.input.limit,
+                cached_limit: 0,
                 has_room: true,
                 is_read_only: false,
                 pace: Pace::Slow,
@@ -103,8 +107,8 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
                 (machine.version, machine.records.sizes, machine.marks.bytes()),
                 "{at}"
             );
-            // Only a transaction that drains a collection may exceed the limit.
-            let excess = if kinds == KINDS[0] { 0 } else { cache.input.limit / 10 };
+            // A transaction that helps to drain the cache may exceed the limit.
+            let excess = cache.input.limit / 10;
             assert!(machine.used_bytes() <= cache.input.limit + excess, "{at}");
             let stored = |key: &Key| {
                 Some((machine.records.by_key.get(key)?.clone(), machine.records.traits(key)))

@@ -1,15 +1,35 @@
 //! Changes keys and their marks in the overlay, and logs the effects.
 
 use super::{Entry, Keyspace};
-use crate::cache::collection::Collection;
 use crate::cache::cost;
 use crate::cache::effect::{Cause, Content, Effect, Stamp};
-use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
 use crate::cache::marks::Mark;
 use crate::cache::op::Key;
-use crate::cache::pins::{self, LOCK_BYTES_MAX, Method, Pin};
-use crate::cache::records::{LastWrite, Record, Traits};
+use crate::cache::records::{LastWrite, Record, Trace, Traits};
+use crate::compat::format::Rule;
+use crate::migrate::cache::LOCK_BYTES_MAX;
+
+/// How a write relates to the previous value of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// Replaces the value, whatever it is.
+    Overwrite,
+    /// The same for a cached value, which is kept for this many milliseconds after it expires.
+    Cache(u64),
+    /// Creates the key on condition that it is missing.
+    Take,
+    /// Stores a value that depends on the previous one.
+    Edit,
+    /// Changes only the time to live.
+    Touch,
+}
+
+impl Method {
+    const fn overwrites(self) -> bool {
+        matches!(self, Self::Overwrite | Self::Cache(_))
+    }
+}
 
 /// A change of a key that leaves it in existence.
 #[derive(Debug)]
@@ -21,12 +41,6 @@ pub(in crate::cache) struct Change {
     pub(in crate::cache) last: LastWrite,
 }
 
-impl Entry {
-    pub(in crate::cache) fn pin(&self) -> Option<Pin> {
-        self.traits.is_lock.then_some(if self.record.is_counter { Pin::Counter } else { Pin::Lock })
-    }
-}
-
 impl Keyspace<'_> {
     /// Creates or changes a key.
     pub(in crate::cache) fn write(&mut self, key: &Key, change: Change) {
@@ -34,73 +48,36 @@ impl Keyspace<'_> {
         let source =
             if let Content::Copy(from) = &content { self.entry(from).cloned() } else { None };
         let before = self.entry(key);
-        let (exists, pin) = (before.is_some(), source.as_ref().or(before).and_then(Entry::pin));
+        let (exists, name) = (before.is_some(), before.and_then(|it| it.record.name.clone()));
+        let mut may_be_lock = before.is_some_and(|it| it.traits.is_pinned);
         let mut stamp = self.next_stamp(key, exists, method, expiry);
         stamp.last = last;
         if !exists {
             // The value may have expired, and still be kept for readers who wait for a load.
             self.remove(key, Cause::Expired);
+            // A script tests its conditions itself.
+            let was_read = self.running.as_ref().is_some_and(|it| it.inspected.contains(key));
+            may_be_lock = method == Method::Take || was_read;
+            self.totals.claims += usize::from(may_be_lock);
         }
         let before = source.or(self.take(key)).map(|entry| entry.record);
         let Some(mut record) = content.apply(before) else {
             return;
         };
         stamp.apply(&mut record);
-        let ttl_ms = self.time_left(&record);
-        let pin = if let Some(collection) = &record.collection {
-            ttl_ms.and_then(|_| self.pin_of_collection(key, collection, method, pin))
-        } else {
-            let small = Some(record.value.bytes.as_slice()).filter(|it| it.len() <= LOCK_BYTES_MAX);
-            // Refusing to increment an unpinned number would not protect it from eviction either.
-            let was_plain = exists && pin.is_none() && ttl_ms.is_none();
-            pins::pin_after(method, pin, key, small, ttl_ms)
-                .filter(|_| !(was_plain && self.lasting_pins_exceed_share(record.cost(key))))
-        };
-        (stamp.traits.is_lock, stamp.is_counter) = (pin.is_some(), pin == Some(Pin::Counter));
-        record.is_counter = stamp.is_counter;
+        record.name = self.names.get(key).cloned().or(name);
+        record.is_evictable = self.declared.is_cached(key, &record, stamp.traits);
+        // A leader of format 7 evicts locks and counters without a pin, and has little room for pins.
+        let needs_pin = (may_be_lock || (method == Method::Edit && record.collection.is_none()))
+            && record.value.bytes.as_slice().len() <= LOCK_BYTES_MAX;
+        stamp.traits.is_pinned =
+            needs_pin && !record.is_evictable && !self.format.has(Rule::DeclaredPlaces);
+        self.totals.produced += usize::from(method.overwrites());
         self.put(key, content, stamp, record, method != Method::Touch);
     }
 
-    /// Returns the pin of a collection with a time to live after a write.
-    fn pin_of_collection(
-        &self,
-        key: &Key,
-        collection: &Collection,
-        method: Method,
-        before: Option<Pin>,
-    ) -> Option<Pin> {
-        let takes = method == Method::Touch
-            && self.running.as_ref().is_some_and(|script| script.inspected.contains(key));
-        ((takes || before.is_some()) && pins::may_list_holders(collection)).then_some(Pin::Lock)
-    }
-
-    /// Gives a key an entry that it had in a transaction that was undone. Its content must be a
-    /// string, or the one that the key has now.
-    pub(in crate::cache) fn write_again(&mut self, key: &Key, Entry { mut record, traits }: Entry) {
-        let is_same =
-            self.record(key).is_some_and(|it| it.value_version() == record.value_version());
-        let content = if is_same { Content::Same } else { Content::Value(record.value.clone()) };
-        // The versions of the undone transaction are used again.
-        let known = |version| if version > self.checkpoint.totals.version { 0 } else { version };
-        let stamp = Stamp {
-            version: self.totals.version + 1,
-            until: record.until,
-            is_moment: record.is_moment,
-            last: record.last,
-            set_at: known(record.set_at),
-            value_at: known(record.value_at),
-            accepted_ms: record.accepted_ms,
-            sender: record.sender,
-            is_counter: record.is_counter,
-            traits,
-        };
-        stamp.apply(&mut record);
-        self.take(key);
-        self.put(key, content, stamp, record, !is_same);
-    }
-
     fn put(&mut self, key: &Key, content: Content, stamp: Stamp, record: Record, ends_load: bool) {
-        let end = self.setup.clocks.expiry_time(&record);
+        let (end, name) = (self.setup.clocks.expiry_time(&record), record.name.clone());
         self.totals.version = self.totals.version.max(stamp.version);
         self.totals.sizes.add(key, &record, stamp.traits);
         self.totals.changes += 1;
@@ -108,6 +85,10 @@ impl Keyspace<'_> {
         *self.stored(key) = Some(Entry { record, traits: stamp.traits });
         let bytes = key.as_str().len() + content.size();
         self.log(Effect::Write { key: key.clone(), content, stamp }, bytes);
+        if let Some(name) = name {
+            let bytes = key.as_str().len() + name.as_slice().len();
+            self.log(Effect::Name { key: key.clone(), name }, bytes);
+        }
         self.update_mark(key, |mark| {
             mark.load.take_if(|_| ends_load);
             mark.set_fence_expiry_after_key(end);
@@ -126,12 +107,12 @@ impl Keyspace<'_> {
         };
         let now = setup.now.saturating_add(setup.clocks.offset(is_moment));
         let until = expiry.until(now, before.and_then(|record| record.until));
-        let continued = before.filter(|_| !matches!(method, Method::Overwrite | Method::Replace));
+        let continued = before.filter(|_| !method.overwrites());
         let touched = entry.filter(|_| method == Method::Touch);
         let is_shared = continued.is_some_and(|record| record.sender != acceptance.sender);
         let sender = if is_shared { 0 } else { acceptance.sender };
         let kept_ms = touched.map_or(0, |entry| entry.traits.stale_ms);
-        let stale_ms = if let Method::Fill(stale_ms) = method { stale_ms } else { kept_ms };
+        let stale_ms = if let Method::Cache(stale_ms) = method { stale_ms } else { kept_ms };
         Stamp {
             version,
             until,
@@ -139,10 +120,12 @@ impl Keyspace<'_> {
             last: LastWrite::default(),
             set_at: continued.map_or(0, Record::last_overwrite_version),
             value_at: touched.map_or(0, |entry| entry.record.value_version()),
-            accepted_ms: continued.map_or(acceptance.at_ms, |record| record.accepted_ms),
+            accepted_ms: touched.map_or(acceptance.at_ms, |entry| entry.record.accepted_ms),
             sender: touched.map_or(sender, |entry| entry.record.sender),
-            is_counter: false,
-            traits: Traits { is_lock: false, stale_ms: until.map_or(0, |_| stale_ms) },
+            is_marked: matches!(method, Method::Cache(_))
+                || (expiry != Expiry::Never
+                    && touched.is_some_and(|it| it.record.was_written_as_cached(it.traits))),
+            traits: Traits { is_pinned: false, stale_ms: until.map_or(0, |_| stale_ms) },
         }
     }
 
@@ -162,7 +145,7 @@ impl Keyspace<'_> {
             return;
         }
         let Some(entry) = self.take(key) else { return };
-        self.removed.push((key.clone(), entry.record.version));
+        self.removed.push((key.clone(), Trace::of_record(&entry.record)));
         self.log(Effect::Remove { key: key.clone(), cause }, key.as_str().len());
         if cause != Cause::Expired {
             let now = self.setup.now;
@@ -173,34 +156,23 @@ impl Keyspace<'_> {
     /// Deletes a key for a client, and returns whether it existed.
     pub(in crate::cache) fn delete_for(&mut self, key: &Key, last: Option<LastWrite>) -> bool {
         let exists = self.entry(key).is_some();
-        if exists {
-            self.totals.version += 1;
-            self.totals.changes += 1;
-        }
+        self.totals.version += 1;
+        self.totals.changes += 1;
         self.remove(key, if exists { Cause::Deleted(last) } else { Cause::Expired });
+        if !exists {
+            // The replicas note this, so that no late write creates the key afterwards.
+            let cause = Cause::Deleted(None);
+            self.log(Effect::Remove { key: key.clone(), cause }, key.as_str().len());
+        }
+        let trace = Trace::of_delete(self.totals.version, self.acceptance.sender);
+        self.removed.push((key.clone(), trace));
         self.cancel_load(key);
         exists
     }
 
-    /// Returns whether a key's value may be evicted because a write that failed has outdated it.
-    pub(in crate::cache) fn may_evict_outdated(&mut self, key: &Key) -> bool {
-        self.policy == Policy::Evict
-            && !self.is_exempt(key)
-            && self.mark(key).fence.is_none()
-            && self.entry(key).is_none_or(|entry| entry.pin() != Some(Pin::Counter))
-    }
-
-    /// Removes a value that a write that failed has outdated, if the cache may evict it.
-    pub(crate) fn evict_outdated(&mut self, key: &Key) {
-        if self.may_evict_outdated(key) {
-            self.delete_for(key, None);
-        }
-        self.cancel_load(key);
-    }
-
     /// Ends the load of a key, because an attempt to change the key shows that its source has
     /// changed.
-    pub(crate) fn cancel_load(&mut self, key: &Key) {
+    pub(in crate::cache) fn cancel_load(&mut self, key: &Key) {
         self.update_mark(key, |mark| mark.load = None);
     }
 

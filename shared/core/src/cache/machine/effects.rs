@@ -5,7 +5,8 @@ use super::{BackingMachine, LastBatch};
 use crate::cache::effect::{Cause, Content, Effect, Effects, Guard, Piece, Stamp};
 use crate::cache::largest::LargeKeys;
 use crate::cache::op::{Bytes, Key};
-use crate::cache::records::Record;
+use crate::cache::records::{Record, Trace};
+use crate::cache::removal::Removal;
 use crate::collections::vec_map::VecMap;
 
 impl BackingMachine {
@@ -44,12 +45,22 @@ impl BackingMachine {
         self.streams.old_senders = VecMap::default();
         self.records.clock = clock;
         self.early_evictions.0.mark(self.now_ms, self.version);
+        let before = self.version;
         self.record_version(version);
-        let mut begun = Vec::new();
+        let (mut begun, mut deleted) = (Vec::new(), Vec::new());
         for effect in list {
             match effect {
                 Effect::Write { key, content, stamp } => self.apply_write(key, &content, &stamp),
-                Effect::Remove { key, cause } => self.apply_removal(&key, cause),
+                Effect::Remove { key, cause } => {
+                    self.apply_removal(&key, cause);
+                    deleted.extend(matches!(cause, Cause::Deleted(_)).then_some(key));
+                }
+                Effect::Name { key, name } => {
+                    let (traits, name) = (self.records.traits(&key), Some(name));
+                    self.records.update(key, traits, |record| Some(Record { name, ..record? }));
+                }
+                Effect::Pop { id, pop: Some(pop) } => drop(self.pops.insert(id, pop)),
+                Effect::Pop { id, pop: None } => drop(self.pops.remove(&id)),
                 Effect::Script(change) => self.scripts.apply(&change),
                 Effect::Mark { key, mark } => self.marks.put(&key, mark),
                 Effect::Hide { removal, is_counted, replaces } => {
@@ -58,13 +69,18 @@ impl BackingMachine {
                     }
                     begun.push(removal.id);
                     self.begin_sweep(removal.id, is_counted);
-                    self.begin_removal(removal);
+                    self.drop_pops(&removal);
+                    self.begin_removal(removal, before);
                 }
                 Effect::Remember { id, outcome, version } => {
                     self.writes.remembered.insert(self.now_ms, self.index, id, (outcome, version));
                 }
                 Effect::Publish(message) => self.messages.0.push(message),
                 Effect::Results { sender, number, accepted_ms, results } => {
+                    // The results of a batch follow its effects, and name their sender.
+                    for key in std::mem::take(&mut deleted) {
+                        self.records.removed.add(&key, Trace::of_delete(version, sender.node));
+                    }
                     let id = (sender.incarnation, number);
                     let executed = (term, self.now_ms);
                     let last = LastBatch { id, results: Some(results), executed, accepted_ms };
@@ -74,6 +90,14 @@ impl BackingMachine {
         }
         for id in begun {
             self.sweep_some(id, &mut 0);
+        }
+    }
+
+    fn drop_pops(&mut self, removal: &Removal) {
+        for (id, pop) in self.pops.clone() {
+            if id <= removal.up_to && removal.scope.contains(pop.key.as_str(), &[]) {
+                self.pops.remove(&id);
+            }
         }
     }
 

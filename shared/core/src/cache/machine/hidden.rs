@@ -77,11 +77,12 @@ impl BackingMachine {
         self.removals.iter().find(is_replaceable).map(|earlier| earlier.id)
     }
 
-    /// Hides the values that a removal covers, and keeps loads from storing them again.
-    pub(crate) fn begin_removal(&mut self, removal: Removal) {
+    /// Hides the values that a removal covers, and keeps loads from storing them again. A late
+    /// removal spares newer values, but outdates all loads up to version `reached` too.
+    pub(crate) fn begin_removal(&mut self, removal: Removal, reached: u64) {
         self.records.touched.is_all |= self.is_open();
         for of in &removal.scope.covering_selectors() {
-            self.invalidations.record(removal.up_to, of);
+            self.invalidations.record(removal.up_to.max(reached), of);
         }
         self.removals.push(removal);
         self.removals.sort_by_key(|removal| removal.id);

@@ -13,6 +13,13 @@ impl BackingMachine {
         &self.import
     }
 
+    /// Pins the keys outside the declared places, so that the import leaves out none of them.
+    pub fn pin_data(&self, entries: &mut [Entry]) {
+        for entry in entries {
+            entry.is_pinned |= !self.records.evictable.declared.contains(&entry.key);
+        }
+    }
+
     /// Returns `Is(false)` if the step does not apply now, and `Full` if its page does not fit.
     /// Neither changes anything.
     pub(super) fn execute_import(&mut self, step: &Step) -> CommandResult {
@@ -103,6 +110,7 @@ impl BackingMachine {
         let clock = self.records.clock;
         self.records = Records::default();
         self.records.clock = clock;
+        self.apply_declared_places();
         self.marks = Marks::default();
         self.import.cursor = None;
         self.import.status = Status { phase, ..Status::default() };
@@ -123,7 +131,11 @@ impl BackingMachine {
             value_at: entry.value_at,
             ..Record::default()
         };
-        self.records.put(entry.key.clone(), &record, Traits { is_lock: entry.is_pinned, stale_ms });
+        self.records.put(
+            entry.key.clone(),
+            &record,
+            Traits { is_pinned: entry.is_pinned, stale_ms },
+        );
         self.record_version(entry.version);
         self.import.status.copied += 1;
     }
@@ -144,7 +156,7 @@ impl BackingMachine {
     fn evict_oldest_imported_keys(&mut self) {
         while self.limit > 0
             && self.memory_bytes() > self.limit
-            && let Some(oldest) = self.records.oldest_evictable_key()
+            && let Some((_, oldest)) = { self.records.unpinned().starting_at(0).next().cloned() }
         {
             self.remove_key(&oldest);
             self.import.status.left_out += 1;

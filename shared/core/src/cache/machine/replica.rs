@@ -65,11 +65,6 @@ impl BackingMachine {
         std::mem::take(&mut self.messages.0)
     }
 
-    /// Returns a collection that makes a Redis database exempt from eviction.
-    pub fn exempting_collection(&self, db: u8) -> Option<Key> {
-        self.records.exempting_collection(db.into()).cloned()
-    }
-
     pub(in crate::cache) fn touched(&self) -> &Touched {
         &self.records.touched
     }

@@ -60,7 +60,7 @@ impl History {
     }
 
     fn write(&mut self, write: Write) {
-        self.outbox.submit(vec![write], 0, 0);
+        self.outbox.submit(0, vec![write], 0, 0);
         let batch = self.outbox.send(0).unwrap();
         self.outbox.abandon_batch();
         self.execute(Task::Write(batch));

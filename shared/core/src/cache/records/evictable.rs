@@ -1,103 +1,107 @@
-//! The keys that are not pinned, by database and in the order of their last change.
+//! The keys that may be evicted, in the order of their last change.
 
+use std::ops::Bound;
+
+use super::{Record, Records, Traits};
 use crate::cache::eviction::{Run, old_key_count};
-use crate::cache::exempt::{COUNT, Exempt, database_of};
 use crate::cache::op::Key;
+use crate::cache::places::Matcher;
 use crate::collections::rank_map::RankMap;
 
-type Order = RankMap<(u64, Key), ()>;
-
-/// A map for each database, so that an exempt one can be left out at no cost.
+/// The order of the evictable keys, and the criterion that selects them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Evictable([Order; COUNT]);
-
-fn count(order: &Order) -> u64 {
-    u64::try_from(order.len()).unwrap_or(u64::MAX)
-}
-
-fn from_rank(order: &Order, rank: u64) -> impl Iterator<Item = &(u64, Key)> {
-    order.iter_from_rank(usize::try_from(rank).unwrap_or(usize::MAX)).map(|(entry, ())| entry)
+pub(crate) struct Evictable {
+    order: RankMap<(u64, Key), ()>,
+    pub(in crate::cache) declared: Matcher,
+    /// Whether every key without a pin counts instead, as old logs and the import require.
+    pub(in crate::cache) is_by_pins: bool,
+    /// Where the keys begin that were classified by an earlier criterion, if there are any.
+    unclassified: Option<Bound<Key>>,
 }
 
 impl Evictable {
-    pub(super) fn insert(&mut self, key: &Key, version: u64) {
-        if let Some(order) = self.0.get_mut(database_of(key)) {
-            order.insert((version, key.clone()), ());
+    pub(super) fn new(declared: Matcher) -> Self {
+        Self { declared, ..Self::default() }
+    }
+
+    pub(super) fn selects(&self, key: &Key, record: &Record, traits: Traits) -> bool {
+        if self.is_by_pins {
+            !traits.is_pinned
+        } else {
+            self.declared.is_cached(key, record, traits)
         }
+    }
+
+    pub(super) fn insert(&mut self, key: &Key, version: u64) {
+        self.order.insert((version, key.clone()), ());
     }
 
     pub(super) fn remove(&mut self, key: &Key, version: u64) {
-        if let Some(order) = self.0.get_mut(database_of(key)) {
-            order.remove(&(version, key.clone()));
-        }
+        self.order.remove(&(version, key.clone()));
     }
 
-    fn orders(&self, exempt: Exempt) -> impl Iterator<Item = &Order> {
-        let all = self.0.iter().enumerate();
-        all.filter(move |(db, order)| !exempt.contains(*db) && !order.is_empty()).map(|(_, it)| it)
+    pub(crate) fn count(&self) -> u64 {
+        u64::try_from(self.order.len()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the number of keys outside the exempt databases.
-    pub(in crate::cache) fn count(&self, exempt: Exempt) -> u64 {
-        self.orders(exempt).map(count).sum()
+    /// Returns the versions and keys from a rank on, oldest first.
+    pub(crate) fn starting_at(&self, rank: u64) -> impl Iterator<Item = &(u64, Key)> {
+        self.order.iter_from_rank(usize::try_from(rank).unwrap_or(usize::MAX)).map(|(it, ())| it)
     }
 
-    /// Returns the keys of a run. Each database gives its share, from the same relative position.
-    pub(super) fn run(
-        &self,
-        exempt: Exempt,
-        (first, length): Run,
-    ) -> impl Iterator<Item = &(u64, Key)> {
-        let all = self.count(exempt).max(1);
-        self.orders(exempt).flat_map(move |order| {
-            let share = length.saturating_mul(count(order)).div_ceil(all);
-            from_rank(order, first.saturating_mul(count(order)) / all)
-                .take(usize::try_from(share).unwrap_or(usize::MAX))
-        })
+    pub(super) fn run(&self, (first, length): Run) -> impl Iterator<Item = &(u64, Key)> {
+        self.starting_at(first).take(usize::try_from(length).unwrap_or(usize::MAX))
     }
 
     /// Returns the key at this rank in the order in which writes evict keys, with its version.
     ///
-    /// Writes do not know how often keys are read. They start in the largest database, with the
-    /// keys that have just ceased to be young, because the oldest ones have survived many samples.
-    pub(in crate::cache) fn victim(&self, exempt: Exempt, mut rank: u64) -> Option<&(u64, Key)> {
-        let mut orders: Vec<_> = self.orders(exempt).collect();
-        orders.sort_by_key(|order| std::cmp::Reverse(order.len()));
-        for order in orders {
-            if rank < count(order) {
-                let first = old_key_count(count(order)).saturating_sub(1);
-                return from_rank(order, (first + rank) % count(order)).next();
-            }
-            rank -= count(order);
+    /// Writes do not know how often keys are read. They start with the keys that have just ceased to
+    /// be young, because the oldest ones have survived many samples.
+    pub(in crate::cache) fn victim(&self, rank: u64) -> Option<&(u64, Key)> {
+        let count = Some(self.count()).filter(|count| rank < *count)?;
+        self.starting_at((old_key_count(count).saturating_sub(1) + rank) % count).next()
+    }
+}
+
+impl Records {
+    /// Changes which keys are evictable. [`Self::classify`] must then go through them, which would
+    /// stall a large cache if it were done at once.
+    pub(in crate::cache) fn declare(&mut self, declared: Matcher) {
+        if self.evictable.is_by_pins || self.evictable.declared != declared {
+            (self.evictable.declared, self.evictable.is_by_pins) = (declared, false);
+            self.evictable.unclassified = Some(Bound::Unbounded);
         }
-        None
     }
 
-    /// Returns the keys of all databases from a rank on, oldest first.
-    pub(crate) fn merged_from(&self, rank: u64) -> impl Iterator<Item = &Key> {
-        let orders: Vec<_> = self.orders(Exempt::NONE).collect();
-        let before = |version: u64, order: &Order| {
-            u64::try_from(order.count_while(|(at, _)| *at < version)).unwrap_or(u64::MAX)
-        };
-        let all_before = |version| orders.iter().map(|order| before(version, order)).sum::<u64>();
-        // Find the highest version with at most `rank` keys before it, bit by bit.
-        let raise = |version: u64, bit: u32| {
-            Some(version | 1_u64 << bit).filter(|it| all_before(*it) <= rank).unwrap_or(version)
-        };
-        let version = (0..u64::BITS).rev().fold(0, raise);
-        let skip = usize::try_from(rank - all_before(version)).unwrap_or(usize::MAX);
-        let mut rests: Vec<_> = orders
-            .iter()
-            .map(|order| from_rank(order, before(version, order)).peekable())
-            .collect();
-        let merged = std::iter::from_fn(move || {
-            let firsts = rests.iter_mut().filter_map(|rest| Some((*rest.peek()?, rest)));
-            firsts.min_by_key(|(first, _)| *first)?.1.next()
-        });
-        merged.skip(skip).map(|(_, key)| key)
+    /// Returns the order of all keys without a pin.
+    pub(crate) fn unpinned(&mut self) -> &Evictable {
+        if !std::mem::replace(&mut self.evictable.is_by_pins, true) {
+            self.evictable.unclassified = Some(Bound::Unbounded);
+            self.classify(usize::MAX);
+        }
+        &self.evictable
     }
 
-    pub(crate) fn total(&self) -> u64 {
-        self.count(Exempt::NONE)
+    pub(in crate::cache) const fn is_classifying(&self) -> bool {
+        self.evictable.unclassified.is_some()
+    }
+
+    /// Applies the current criterion to up to `most` more keys.
+    pub(in crate::cache) fn classify(&mut self, most: usize) {
+        let Some(from) = self.evictable.unclassified.take() else { return };
+        let keys = self.by_key.keys_from(from.as_ref().map(Key::as_str));
+        let keys: Vec<Key> = keys.take(most).cloned().collect();
+        for key in &keys {
+            let traits = self.traits(key);
+            let is_outdated =
+                |it: &&Record| it.is_evictable != self.evictable.selects(key, it, traits);
+            if let Some(mut record) = self.by_key.get(key).filter(is_outdated).cloned() {
+                self.remove_from_indexes(key, &record);
+                self.add_to_indexes(key, &mut record, traits);
+                self.by_key.insert(key.clone(), record);
+            }
+        }
+        self.evictable.unclassified =
+            keys.last().filter(|_| keys.len() == most).cloned().map(Bound::Excluded);
     }
 }

@@ -130,9 +130,10 @@ impl RecordMap {
         self.by_hash.values().map(|(key, record)| (key, record)).chain(&self.collided)
     }
 
-    /// Returns all records in no particular order.
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Record> {
-        self.by_hash.values_mut().map(|(_, record)| record).chain(self.collided.values_mut())
+    /// Like [`Self::unordered`], but first clones the records that a copy shares.
+    pub(crate) fn unordered_mut(&mut self) -> impl Iterator<Item = (&Key, &mut Record)> {
+        let by_hash = self.by_hash.values_mut().map(|(key, record)| (&*key, record));
+        by_hash.chain(self.collided.iter_mut())
     }
 
     /// Returns whether neither map has changed since one was copied from the other.

@@ -1,44 +1,31 @@
 //! The rule for a write whose caller has gone.
 //!
-//! Cache adapters give up after a timeout, do not repeat the command, and may write the key again
-//! through another node. So a late write must remove the value that it has made outdated, and must
-//! not replace a value that was written after it. The leader compares each key's value with the
-//! write:
+//! Clients give up after a timeout, do not repeat the command, and may write the key again through
+//! another node. So the node finishes the write, and the leader compares it with each key that it
+//! changes:
 //!
-//! | the value is | what happens |
-//! |---|---|
-//! | [older](Age::Older) | The write runs as it was sent. |
-//! | [newer](Age::Newer) | The value stays. |
-//! | [of unclear age](Age::Unclear) | A delete deletes it, and a write of a value evicts it. A time to live is set if the key has none. |
-//! | missing | The key is not created, because it may have been deleted after the write. A load of it is cancelled. |
+//! - **L1 Whole.** A transaction or script runs whole, or not at all. A pipeline runs up to some
+//!   command, and none after it.
+//! - **L2 No undoing.** It never replaces a [newer](Age::Newer) value, and never brings back a key
+//!   that was deleted after it arrived.
+//! - **L3 No taking.** It is skipped if it takes elements or a lock for its caller. On a value of
+//!   [unclear](Age::Unclear) age, a plain delete runs, and any other write is skipped.
+//! - **L4 Otherwise it runs**, because frameworks do not repeat it.
+//! - **L5 No side effects.** A write that is skipped or refused changes no data. It evicts the cached
+//!   values that it would have replaced.
 //!
-//! A transaction is judged as a whole. In an evicting cache, it runs on its older values if it
-//! replaces or removes all other keys that it changes: the result equals that of the whole
-//! transaction, followed by the newer writes and some evictions. Otherwise none of it runs, and its
-//! older values are treated like those of unclear age.
-//!
-//! A cache that may not evict runs a transaction that stores values only if all values that it
-//! changes are older.
-//!
-//! A transaction that adds or removes elements of a collection never runs late. A collection of
-//! unclear age may have newer elements, so a delete can only evict it. If it cannot be evicted, the
-//! transaction deletes no other key either.
-//!
-//! # Exceptions
-//! - A fenced key or a pinned counter is not evicted, and no key is unless the policy is `evict`.
-//! - A change with a request id only evicts if another copy of it may have run and been forgotten.
+//! # Bounds
 //! - A copy that was already on its way when the caller left runs as it was sent.
-//! - The node must stay alive, and it drops late writes beyond [`WRITES_MAX`] or [`AGE_MAX_MS`].
+//! - The node must stay alive, and it skips late writes beyond [`WRITES_MAX`] or [`AGE_MAX_MS`].
 
 use crate::cache::edit::{Edit, EditKind};
-use crate::cache::item::Expiry;
 use crate::cache::op::Condition;
 use crate::cache::records::Record;
 use crate::node::RaftId;
 
 /// Maximum number of late writes that a node keeps.
 pub const WRITES_MAX: usize = 100_000;
-/// Maximum total size of the late writes that keep their values.
+/// Maximum total size of the late writes that may store values.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 /// How long a node tries to finish a late write. After an election, the leader cannot tell that
 /// a value of an earlier term is newer, so a very old delete would remove current data.
@@ -50,7 +37,7 @@ pub enum Age {
     /// The value was stored before the caller left, by a write that the same node accepted earlier,
     /// or by the late request itself. A new time to live does not make a value newer.
     Older,
-    /// The value was set by a write that a node accepted after the late one.
+    /// The value was stored by a write that a node accepted after the late one.
     Newer,
     /// The value cannot be proved to be older or newer.
     Unclear,
@@ -70,16 +57,21 @@ pub(in crate::cache) struct Position {
     pub(in crate::cache) term_start: u64,
     /// The version before the request's own first write.
     pub(in crate::cache) request_start: u64,
+    /// Whether the current leader has executed a request that was accepted after this one.
+    pub(in crate::cache) has_newer_writes: bool,
 }
 
 impl Position {
+    /// Returns whether the change with this version and sender is [older](Age::Older).
+    pub(in crate::cache) fn is_older(self, version: u64, sender: RaftId) -> bool {
+        let is_from_same_node = sender != 0 && self.in_order_at == Some(sender);
+        version <= self.known || is_from_same_node || version > self.request_start
+    }
+
     pub(in crate::cache) fn age_of(self, record: &Record) -> Age {
-        let stored = record.value_version();
-        let is_from_same_node = record.sender != 0 && self.in_order_at == Some(record.sender);
-        if stored <= self.known || is_from_same_node || stored > self.request_start {
+        if self.is_older(record.value_version(), record.sender) {
             Age::Older
-        } else if record.last_overwrite_version() > self.term_start
-            && record.accepted_ms > self.accepted_ms
+        } else if record.value_version() > self.term_start && record.accepted_ms > self.accepted_ms
         {
             Age::Newer
         } else {
@@ -99,14 +91,4 @@ pub(in crate::cache) fn outdates_value(edit: &Edit) -> bool {
 /// replace a newer value.
 pub(in crate::cache) const fn is_guarded(edit: &Edit) -> bool {
     matches!(edit.condition, Condition::Version(_)) || matches!(edit.kind, EditKind::Fill { .. })
-}
-
-/// Returns what is left of a late edit that must not store its value: the removal of the value that
-/// it has outdated.
-pub(in crate::cache) fn outdated_value_removal(edit: Edit) -> Edit {
-    if edit.deletes() {
-        return edit;
-    }
-    let kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
-    Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::late;
 use super::transaction::Transaction;
 use crate::cache::cost;
+use crate::cache::edit::{Edit, EditKind};
 use crate::cache::op::{Bytes, Key, Op, Outcome};
 use crate::cache::removal::Scope;
 use crate::node::RaftId;
@@ -115,11 +116,12 @@ pub enum WriteResult {
     Deferred,
     /// The keys of a removal are hidden.
     Hidden,
-    /// The caller had gone, so no result was kept.
+    /// The write was executed after its caller had gone, so no result was kept.
     Late,
 }
 
-/// Why a write was refused. It has changed nothing, but the values that it outdates are evicted.
+/// Why a write was refused. It has changed no data, but the cached values that it outdates are
+/// evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Refusal {
     /// The cache is full, and may not evict.
@@ -133,15 +135,16 @@ pub enum Refusal {
     NoRoom(u64),
     /// The disks or the memory of the nodes are nearly full.
     NodesFull,
-    /// A new lock or fence would exceed their share of the cache.
+    /// From a leader of format 7: a new lock or fence would exceed their share of the cache.
     PinsFull,
-    /// A new counter or lock without a time to live would exceed their share of the cache.
+    /// The same for a counter or lock without a time to live.
     LastingFull,
-    /// The database cannot grow, because this collection makes it [exempt](crate::cache::exempt).
+    /// The same for a database that holds this collection.
     ExemptFull(Option<Key>),
     /// The memory for the ids of recent requests is full.
     TooManyRequests,
-    /// Another copy of the change may have been executed, and forgotten since.
+    /// The write comes too late: its caller has gone, or another copy of it may have been executed
+    /// and forgotten since.
     Expired,
     /// The replies to the transaction are too long.
     RepliesTooLong,
@@ -238,15 +241,40 @@ impl Write {
         Self::Transaction(Transaction { calls, ..transaction.clone() })
     }
 
-    /// Frees the values of a late write. The write then only evicts the values that it outdates.
-    pub(super) fn discard_values(&mut self) {
+    /// Returns the keys whose values the caller expects to be gone afterwards.
+    pub(in crate::cache) fn outdated_keys(&self) -> Vec<Key> {
+        match self {
+            Self::Change(key, op, _) if late::outdates_value(&op.action.edit()) => {
+                vec![key.clone()]
+            }
+            Self::Transaction(transaction) => transaction
+                .calls
+                .iter()
+                .filter_map(Call::eviction)
+                .flat_map(|it| it.keys())
+                .collect(),
+            Self::Change(..) | Self::Remove { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns whether the write only deletes keys, whatever they hold.
+    pub(super) fn only_deletes(&self) -> bool {
+        if let Self::Transaction(it) = self { it.only_deletes() } else { self.removes_value() }
+    }
+
+    /// Makes a late write evict the cached values that it outdates, and do nothing else.
+    pub(super) fn skip(&mut self) {
         match self {
             Self::Change(_, op, _) if late::outdates_value(&op.action.edit()) => {
-                op.action = late::outdated_value_removal(op.action.edit()).into();
+                op.action =
+                    Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true }).into();
             }
-            Self::Change(..) => *self = Self::Transaction(Transaction::default()),
-            Self::Transaction(transaction) => transaction.discard_values(),
-            Self::Remove { .. } => {}
+            Self::Transaction(it) => {
+                it.calls = it.calls.iter().filter_map(Call::eviction).collect();
+            }
+            Self::Change(..) | Self::Remove { .. } => {
+                *self = Self::Transaction(Transaction::default());
+            }
         }
     }
 }
@@ -260,6 +288,10 @@ impl WriteResult {
     /// Returns the approximate memory used by the result.
     pub fn bytes(&self) -> usize {
         if let Self::Replies(replies) = self { replies.iter().map(Reply::bytes).sum() } else { 0 }
+    }
+
+    pub(in crate::cache) const fn is_refused(&self) -> bool {
+        matches!(self, Self::Refused(_))
     }
 
     /// Returns whether the later writes of the request are deferred, because the caller may repeat

@@ -16,8 +16,8 @@
 //! - **W3 Certainty.** A write that is reported as not done never takes effect. So only the executor
 //!   refuses a batch, and a node withdraws a write only if no copy of it can have reached a leader.
 //! - **W4 Atomicity.** A [`Transaction`] changes all of its keys or none of them.
-//! - **W5 Late writes.** A write whose caller has gone leaves no older value, replaces no newer one
-//!   and creates no key. [`late`] has the rule and its exceptions.
+//! - **W5 Late writes.** A write whose caller has gone runs whole or not at all, and undoes no later
+//!   one. [`late`] has the rule.
 //! - **W6 Removals.** From the entry that records a flush or an invalidation on, no read or write
 //!   sees a value that it covers. Later entries delete those values and count them.
 //! - **W7 Opening.** The leader accepts batches only once it has opened the store, which follows an
@@ -42,5 +42,5 @@ pub use self::message::{
     BatchResult, Late, REPLY_BYTES, Refusal, Request, Results, Seen, SenderId, Write, WriteBatch,
     WriteResult,
 };
-pub use self::outbox::{Outbox, Ticket};
+pub use self::outbox::{Outbox, PipelineId, Ticket};
 pub use self::transaction::{Rights, TRANSACTION_BYTES, Transaction, Watch};

@@ -53,6 +53,7 @@ impl Model for Setup {
         all.extend(match self.workload {
             Workload::Appends => order_properties(),
             Workload::OneClient => late_write_properties(),
+            Workload::Late => late_rule_properties(),
             Workload::Retries(_) => retry_properties(),
         });
         all
@@ -112,9 +113,11 @@ fn late_write_properties() -> Vec<Property<Setup>> {
                 value.first().is_some_and(|number| usize::from(*number) >= at)
             })
         }),
-        Property::always("W5 no old value stays", |setup: &Setup, world: &World| {
+        Property::always("W5 the last write of a node runs", |setup: &Setup, world: &World| {
             let last = [u8::try_from(setup.requests.len() - 1).unwrap()];
-            !world.is_finished(setup) || world.value("a").is_none_or(|value| value == last)
+            let is_in_order = setup.requests.iter().all(|(node, _)| *node == 0);
+            !(world.is_finished(setup) && is_in_order)
+                || world.value("a").is_none_or(|value| value == last)
         }),
         Property::always("W5 a value keeps its time to live", |setup: &Setup, world: &World| {
             !world.is_finished(setup) || !setup.sets_ttl || !world.has_value_without_ttl("a")
@@ -124,6 +127,33 @@ fn late_write_properties() -> Vec<Property<Setup>> {
                 *node == 0 && !writes.iter().any(Write::removes_value)
             };
             !setup.requests.iter().all(sets_at_first_node) || world.value("a").is_some()
+        }),
+    ]
+}
+
+/// The properties of the [rule for late writes](super::late), for the requests of
+/// `late_writes_follow_their_rule`.
+fn late_rule_properties() -> Vec<Property<Setup>> {
+    vec![
+        Property::always("L1 a transaction runs whole", |_, world: &World| {
+            world.value("a") == world.value("b")
+        }),
+        Property::always("L1 a pipeline runs up to some command", |_, world: &World| {
+            world.exists("first") || !world.exists("second")
+        }),
+        Property::always("L2 a late write undoes no answered one", |_, world: &World| {
+            world.callers.get(1) != Some(&Caller::Answered)
+                || world.value("a").is_none_or(|value| value == b"new")
+        }),
+        Property::always("L3 a late write takes nothing", |_, world: &World| {
+            !world.had_job_at_departure || world.exists("jobs")
+        }),
+        Property::always("L4 otherwise it runs", |setup: &Setup, world: &World| {
+            let is_undisturbed = setup.requests.len() == 1 && setup.requests[0].1.len() > 1;
+            !(is_undisturbed && world.is_finished(setup)) || world.exists("second")
+        }),
+        Property::always("L5 a skipped write changes no data", |_, world: &World| {
+            world.exists("existing")
         }),
     ]
 }
@@ -153,7 +183,7 @@ fn piecewise_setup(faults: Faults) -> Setup {
     let has_small_pieces = |seed: &u64| {
         let _limits = override_limits_from_seed(*seed);
         let mut cache = Cache::new(Policy::Evict, 0);
-        cache.outbox.submit(padded(0), 0, 0);
+        cache.outbox.submit(0, padded(0), 0, 0);
         let batch = cache.outbox.send(0).unwrap();
         cache.propose(&[Task::Write(batch)]).entries.len() > 1
     };
@@ -256,6 +286,25 @@ fn abandoned_pipeline_leaves_no_value_without_its_ttl() {
     for limits in 0..=4 {
         let mut setup =
             Setup { limits, sets_ttl: true, ..single_client_setup(vec![(0, pipeline.clone())]) };
+        setup.faults.renewals = 0;
+        check(setup);
+    }
+}
+
+#[test]
+fn late_writes_follow_their_rule() {
+    let first = multi(&["set a old", "rpush first 1", "set existing 1", "set b old"]);
+    let pipeline = (0, vec![first, multi(&["set second 1"])]);
+    let pop = (0, vec![multi(&["set existing 1", "rpop jobs"])]);
+    let mut all = vec![vec![pipeline.clone()], vec![pop]];
+    for (node, line) in
+        [0, 1].into_iter().flat_map(|it| [(it, "mset a new b new"), (it, "del a b")])
+    {
+        all.push(vec![pipeline.clone(), (node, vec![multi(&[line])])]);
+    }
+    for (requests, limits) in all.iter().flat_map(|it| (0..=2).map(move |limits| (it, limits))) {
+        let mut setup =
+            Setup { limits, workload: Workload::Late, ..single_client_setup(requests.clone()) };
         setup.faults.renewals = 0;
         check(setup);
     }

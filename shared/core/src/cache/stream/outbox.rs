@@ -1,6 +1,6 @@
 //! The writes that a node has accepted, until the leader has answered them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::late;
 use super::message::{Late, Request, SenderId, Write, WriteBatch, WriteResult};
@@ -10,6 +10,11 @@ use crate::limits::tunable_limit::TunableLimit;
 /// size, it still fits into a message between nodes.
 static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: bytes of a batch", 1, 384 * 1024);
 
+/// Maximum number of pipelines that are remembered as cut off.
+const CUT_OFF_MAX: usize = 16_384;
+
+/// Identifies the requests that one connection sends in order.
+pub type PipelineId = u128;
 /// Identifies a request in an [`Outbox`].
 pub type Ticket = u64;
 
@@ -17,6 +22,7 @@ pub type Ticket = u64;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Pending {
     ticket: Ticket,
+    pipeline: PipelineId,
     accepted_ms: u64,
     /// The position of the request, which is sent to the leader if the caller stops waiting.
     position: Late,
@@ -67,6 +73,8 @@ pub struct Outbox {
     /// The first and the last term whose leader has left the current batch unanswered.
     unanswered: Option<(u64, u64)>,
     late: Load,
+    /// The pipelines with a write that has not run, so that their later writes must not run either.
+    cut_off: BTreeSet<PipelineId>,
     /// How many late writes were dropped since the last call of `take_dropped`.
     dropped: usize,
 }
@@ -83,6 +91,7 @@ impl Outbox {
             copies: 0,
             unanswered: None,
             late: Load::default(),
+            cut_off: BTreeSet::new(),
             dropped: 0,
         }
     }
@@ -98,25 +107,67 @@ impl Outbox {
     }
 
     /// Queues the writes of a request. `known` is a version that the store has reached.
-    pub fn submit(&mut self, writes: Vec<Write>, known: u64, now_ms: u64) -> Ticket {
-        self.push(writes, Late { known, is_in_order: true }, now_ms)
+    pub fn submit(
+        &mut self,
+        pipeline: PipelineId,
+        writes: Vec<Write>,
+        known: u64,
+        now_ms: u64,
+    ) -> Ticket {
+        // The caller is still there, so it has seen the errors of its earlier writes.
+        self.cut_off.remove(&pipeline);
+        self.push(pipeline, writes, Late { known, is_in_order: true }, now_ms)
     }
 
-    /// Queues writes whose caller has already gone. The store had reached version `known` before
-    /// the caller left.
-    pub fn submit_late(&mut self, writes: Vec<Write>, known: u64, now_ms: u64) {
-        let ticket = self.push(writes, Late { known, is_in_order: false }, now_ms);
-        self.abandon(ticket);
+    /// Queues the rest of a pipeline whose caller has gone. The store had reached version `known`
+    /// before the caller left.
+    pub fn submit_late(
+        &mut self,
+        pipeline: PipelineId,
+        mut writes: Vec<Write>,
+        known: u64,
+        now_ms: u64,
+    ) {
+        // Joining the pipeline's unfinished request lets the leader stop at a write that it skips.
+        let unfinished = self.queue.iter().rfind(|it| it.pipeline == pipeline).map(|it| it.ticket);
+        unfinished.inspect(|ticket| self.abandon(*ticket));
+        if self.cut_off.contains(&pipeline) {
+            writes.iter_mut().for_each(Write::skip);
+        }
+        let at = unfinished.and_then(|ticket| self.position(ticket)).unwrap_or_else(|| {
+            self.push(pipeline, Vec::new(), Late { known, is_in_order: false }, now_ms);
+            self.queue.len() - 1
+        });
+        self.add_late(at, writes);
     }
 
-    fn push(&mut self, writes: Vec<Write>, position: Late, now_ms: u64) -> Ticket {
+    fn push(
+        &mut self,
+        pipeline: PipelineId,
+        writes: Vec<Write>,
+        position: Late,
+        now_ms: u64,
+    ) -> Ticket {
         self.last_ticket += 1;
-        let ticket = self.last_ticket;
-        let results = Vec::with_capacity(writes.len());
-        let pending =
-            Pending { ticket, accepted_ms: now_ms, position, writes, results, late: None };
+        let (ticket, results) = (self.last_ticket, Vec::with_capacity(writes.len()));
+        let pending = Pending {
+            ticket,
+            pipeline,
+            accepted_ms: now_ms,
+            position,
+            writes,
+            results,
+            late: None,
+        };
         self.queue.push_back(pending);
         ticket
+    }
+
+    fn cut_off(&mut self, pipeline: PipelineId) {
+        if self.cut_off.len() >= CUT_OFF_MAX {
+            self.cut_off.pop_first();
+        }
+        self.cut_off.insert(pipeline);
     }
 
     /// Removes a request if none of its writes was or can be executed. Returns whether it did.
@@ -126,28 +177,46 @@ impl Outbox {
                 && self.queue.get(*at).is_some_and(|pending| pending.results.is_empty())
         };
         let Some(at) = self.position(ticket).filter(is_untouched) else { return false };
-        self.queue.remove(at);
+        self.queue.remove(at).inspect(|withdrawn| self.cut_off(withdrawn.pipeline));
         true
     }
 
     /// Marks a request as [late](super::late), because its caller has gone.
     pub fn abandon(&mut self, ticket: Ticket) {
         let Some(at) = self.position(ticket) else { return };
-        let may_have_arrived = self.may_have_arrived(at);
-        let Some(pending) = self.queue.get_mut(at).filter(|it| it.late.is_none()) else { return };
-        let mut load = Load::of(&pending.writes);
-        if self.late.writes + load.writes > late::WRITES_MAX && !may_have_arrived {
-            self.dropped += load.writes;
-            self.queue.remove(at);
-            return;
+        if let Some(pending) = self.queue.get_mut(at).filter(|it| it.late.is_none()) {
+            let writes = std::mem::take(&mut pending.writes);
+            self.add_late(at, writes);
         }
-        if self.late.bytes + load.bytes > late::BYTES_MAX {
-            pending.writes.iter_mut().for_each(Write::discard_values);
+    }
+
+    /// Appends writes to a request, and marks it as late. Cuts its pipeline off at the limits.
+    fn add_late(&mut self, at: usize, mut writes: Vec<Write>) {
+        let may_have_arrived = self.may_have_arrived(at);
+        let Some(pending) = self.queue.get_mut(at) else { return };
+        let (pipeline, mut load) = (pending.pipeline, Load::of(&writes));
+        let is_in_batch = may_have_arrived && pending.late.is_none();
+        let mut kept = writes.len();
+        if self.late.writes + load.writes > late::WRITES_MAX && !is_in_batch {
+            self.dropped += std::mem::take(&mut writes).len();
+            (kept, load) = (usize::MAX, Load::default());
+        } else if self.late.bytes + load.bytes > late::BYTES_MAX {
+            kept = writes.iter().take_while(|write| write.only_deletes()).count();
+            writes.iter_mut().skip(kept).for_each(Write::skip);
             load.bytes = 0;
         }
-        pending.late = Some(load);
-        self.late.writes += load.writes;
-        self.late.bytes += load.bytes;
+        let is_cut_off = kept != writes.len();
+        pending.writes.append(&mut writes);
+        for total in [pending.late.get_or_insert_default(), &mut self.late] {
+            total.writes += load.writes;
+            total.bytes += load.bytes;
+        }
+        if pending.writes.is_empty() && !may_have_arrived {
+            self.queue.remove(at);
+        }
+        if is_cut_off {
+            self.cut_off(pipeline);
+        }
     }
 
     /// Returns a copy of the current batch to send, or `None` if there is nothing to send. The copy
@@ -207,11 +276,19 @@ impl Outbox {
         &mut self,
         results: Vec<Vec<WriteResult>>,
     ) -> Vec<(Ticket, Vec<WriteResult>)> {
+        let mut cut_off = Vec::new();
         for (pending, mut results) in self.queue.iter_mut().zip(results) {
             // No caller is left to submit the deferred writes again.
             results.pop_if(|last| *last == WriteResult::Deferred && pending.late.is_some());
             pending.writes.drain(..results.len().min(pending.writes.len()));
+            if pending.late.is_some() && results.iter().any(WriteResult::is_refused) {
+                pending.writes.iter_mut().for_each(Write::skip);
+                cut_off.push(pending.pipeline);
+            }
             pending.results.append(&mut results);
+        }
+        for pipeline in cut_off {
+            self.cut_off(pipeline);
         }
         let mut finished = Vec::new();
         for pending in self.end_batch().into_iter().rev() {

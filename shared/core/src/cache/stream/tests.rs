@@ -29,7 +29,7 @@ fn a_transaction_that_does_not_fit_changes_no_key() {
 
 #[test]
 fn transaction_never_evicts_its_own_keys() {
-    let mut cache = Cache::new(Policy::Evict, 10_000);
+    let mut cache = Cache::declared(10_000);
     cache.fill("k", 30);
     let survivor =
         (0..30).map(|n| format!("k{n}")).rfind(|name| cache.length(name).is_some()).unwrap();
@@ -87,7 +87,7 @@ fn opening_after_write_back_skips_its_versions_and_finishes_its_removals() {
 
 #[test]
 fn a_full_leader_evicts_nothing_for_a_transaction_whose_watch_has_failed() {
-    let mut cache = Cache::new(Policy::Evict, 0);
+    let mut cache = Cache::declared(0);
     cache.run("set lock 1");
     let watched = vec![Watch { key: key("lock"), version: 0, existed: false }];
     let renewal = Transaction { watched, ..transaction(&["set lock 22"]) };
@@ -123,7 +123,7 @@ fn long_replies_defer_the_rest_of_a_request_unless_its_caller_has_gone() {
     assert_eq!(cache.request(writes.clone())[1], WriteResult::Deferred);
     assert_eq!(cache.length("a"), Some(1));
 
-    let ticket = cache.outbox.submit(writes, cache.machine.latest_version(), 0);
+    let ticket = cache.outbox.submit(0, writes, cache.machine.latest_version(), 0);
     let batch = cache.outbox.send(0).unwrap();
     cache.execute(Task::Write(batch));
     cache.outbox.abandon(ticket);
@@ -133,8 +133,8 @@ fn long_replies_defer_the_rest_of_a_request_unless_its_caller_has_gone() {
 
 #[test]
 fn a_full_leader_still_answers_a_repeated_batch_with_its_results() {
-    let mut cache = Cache::new(Policy::Evict, 0);
-    cache.outbox.submit(vec![multi(&["set a 1"])], 0, 0);
+    let mut cache = Cache::declared(0);
+    cache.outbox.submit(0, vec![multi(&["set a 1"])], 0, 0);
     let batch = cache.outbox.send(0).unwrap();
     assert!(matches!(cache.execute(Task::Write(batch)), CommandResult::Executed(_)));
     cache.input.is_full = true;
@@ -146,49 +146,23 @@ fn a_full_leader_still_answers_a_repeated_batch_with_its_results() {
 
 #[test]
 fn late_writes_beyond_the_limits_evict_or_are_dropped() {
-    let mut cache = Cache::new(Policy::Evict, 0);
+    let mut cache = Cache::declared(0);
     cache.fill("k", 41);
     let known = cache.machine.latest_version();
     for n in 0..40 {
         let ticket =
-            cache.outbox.submit(vec![multi(&[set(&format!("k{n}"), VALUE_MAX)])], known, 0);
+            cache.outbox.submit(n, vec![multi(&[set(&format!("k{n}"), VALUE_MAX)])], known, 0);
         cache.outbox.abandon(ticket);
     }
     cache.send_all();
     assert_eq!([cache.length("k0"), cache.length("k39")], [Some(VALUE_MAX), None]);
 
-    let ticket = cache.outbox.submit(vec![multi(&[set("k40", 2)])], known, 0);
+    let ticket = cache.outbox.submit(0, vec![multi(&[set("k40", 2)])], known, 0);
     cache.outbox.abandon(ticket);
     cache.wait(late::AGE_MAX_MS + 1);
     cache.send_all();
     assert_eq!((cache.length("k40"), cache.outbox.take_dropped()), (Some(1), 1));
     assert!(!cache.outbox.has_late_writes());
-}
-
-#[test]
-fn a_late_transaction_with_a_missing_key_is_never_half_applied() {
-    let append = |name| format!("append {name} y");
-    let delete = |name| format!("del {name}");
-    // The lengths of `k0` and of the missing key afterwards, with the policies evict and refuse.
-    let cases = [
-        (vec![set("k0", 2), set("missing", 2)], [Some(2), None], [Some(1), None]),
-        (vec![append("k0"), append("missing")], [Some(1), None], [Some(1), None]),
-        (vec![set("missing", 2), delete("k0")], [None, None], [Some(1), None]),
-        (vec![set("k1", 2), delete("k0")], [None, None], [Some(1), None]),
-        (vec![set("missing", 2)], [Some(1), None], [Some(1), None]),
-    ];
-    for (steps, evicting, refusing) in cases {
-        for (policy, expected) in [(Policy::Evict, evicting), (Policy::Refuse, refusing)] {
-            let mut cache = Cache::new(policy, 0);
-            cache.fill("k", 2);
-            let known = cache.machine.latest_version();
-            cache.run("del k1");
-            cache.outbox.submit_late(vec![multi(&steps)], known, 0);
-            cache.send_all();
-            let lengths = [cache.length("k0"), cache.length("missing")];
-            assert_eq!((lengths, cache.length("k1")), (expected, None), "{policy:?}: {steps:?}");
-        }
-    }
 }
 
 #[test]
@@ -208,23 +182,12 @@ fn repeated_flushes_do_not_pile_up() {
 }
 
 #[test]
-fn late_write_from_a_stalled_pipeline_evicts_instead_of_overwriting() {
-    let mut cache = Cache::new(Policy::Evict, 0);
-    cache.fill("k", 1);
-    let known = cache.machine.latest_version();
-    cache.run(&set("k0", 3));
-    cache.outbox.submit_late(vec![multi(&[set("k0", 2)])], known, 0);
-    cache.send_all();
-    assert_eq!(cache.length("k0"), None);
-}
-
-#[test]
 fn late_write_keeps_a_value_from_another_node_despite_a_local_edit() {
     let mut cache = Cache::new(Policy::Refuse, 0);
     let append = multi(&["append k y"]);
     let known = cache.machine.latest_version();
-    cache.outbox.submit(vec![append], known, 0);
-    let late = cache.outbox.submit(vec![multi(&[set("k", 1)])], known, 0);
+    cache.outbox.submit(0, vec![append], known, 0);
+    let late = cache.outbox.submit(0, vec![multi(&[set("k", 1)])], known, 0);
     cache.outbox.abandon(late);
     let other_node = Outbox::new(SenderId { node: 2, incarnation: 1 });
     let first_node = std::mem::replace(&mut cache.outbox, other_node);

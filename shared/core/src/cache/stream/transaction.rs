@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::message::WRITE_OVERHEAD;
 use crate::cache::op::Key;
 use crate::resp::call::Call;
-use crate::resp::pubsub::published_channel;
 use crate::resp::table::Intent;
 use crate::{Code, Fault};
 
@@ -95,18 +94,12 @@ impl Transaction {
         Err(Fault::new(Code::InvalidArgument, text))
     }
 
-    pub(in crate::cache) fn may_add_data(&self) -> bool {
+    pub(crate) fn may_add_data(&self) -> bool {
         self.calls.iter().any(|call| matches!(call.intent(), Intent::Edit | Intent::Replace))
     }
 
-    /// Replaces the commands by evictions of the values that they outdate, unless none stores or
-    /// publishes one.
-    pub(super) fn discard_values(&mut self) {
-        if self.may_add_data() || self.calls.iter().any(|call| published_channel(call).is_some()) {
-            let without_values = |call: &Call| {
-                if call.intent() == Intent::Remove { Some(call.clone()) } else { call.eviction() }
-            };
-            self.calls = self.calls.iter().filter_map(without_values).collect();
-        }
+    /// Returns whether the transaction only deletes keys, whatever they hold.
+    pub(in crate::cache) fn only_deletes(&self) -> bool {
+        self.calls.iter().all(|call| call.is_read() || call.intent() == Intent::Remove)
     }
 }

@@ -10,3 +10,4 @@ pub(crate) use self::directory::merged_write_ends_with;
 pub use self::directory::{
     Directory, Member, Merged, ORDERED_RUN, Session, View, WritePayload, Writer, partition_of,
 };
+pub(crate) use self::write::LOCK_BYTES_MAX;

@@ -7,14 +7,39 @@ use crate::cache::item::{Expiry, Item};
 use crate::cache::machine::BackingMachine;
 use crate::cache::marks::{Load, Mark};
 use crate::cache::op::{Condition, Key, Outcome, Value};
-use crate::cache::pins::{
-    PINNED_PERCENT, PINNED_PERCENT_MAX, SESSION_NAME, SESSION_TTL_MIN_MS, SHORT_TTL_MAX_MS,
-};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope};
 use crate::migrate::Replay;
 use crate::node::RaftId;
 use crate::protocol::name::Name;
+
+/// Maximum size of a value that may be a lock.
+pub(crate) const LOCK_BYTES_MAX: usize = 128;
+/// The substring that identifies Django's session keys, which are created like locks.
+const SESSION_NAME: &str = "django.contrib.sessions.cache";
+/// Minimum TTL of a Django session key. A shorter-lived key may be a lock named after a session.
+const SESSION_TTL_MIN_MS: u64 = 3_600_000;
+/// Once pins use this percentage of the limit, new fences and long-lived locks are refused.
+const PINNED_PERCENT: u64 = 50;
+/// The same for short-lived locks.
+const PINNED_PERCENT_MAX: u64 = 75;
+/// Maximum TTL of a short-lived lock.
+const SHORT_TTL_MAX_MS: u64 = 3_600_000;
+
+impl Record {
+    /// Returns whether the record could be a lock, because its value is small and expires.
+    fn could_be_lock(&self) -> bool {
+        self.until.is_some() && self.value.bytes.as_slice().len() <= LOCK_BYTES_MAX
+    }
+}
+
+impl Traits {
+    /// Returns the traits of a record that was written before format 3, when the condition of the
+    /// write was not stored.
+    pub(crate) fn unknown(record: &Record) -> Self {
+        Self { is_pinned: record.could_be_lock(), stale_ms: 0 }
+    }
+}
 
 /// Where and when an [ordered write](super::ordered) was accepted.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,7 +68,7 @@ impl BackingMachine {
     pub(crate) fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
-            && (self.format.has(Replay::EvictOutdatedPins) || !self.records.traits(key).is_lock)
+            && (self.format.has(Replay::EvictOutdatedPins) || !self.records.traits(key).is_pinned)
             && self.marks.get(self.now_ms, key).fence.is_none();
         let is_beyond =
             |it: &Record| it.last_overwrite_version() > up_to || (if_evictable && !is_evictable);
@@ -98,12 +123,12 @@ impl BackingMachine {
                 let record = self.build_next_record(before, edit, new, acceptance);
                 let mut traits = self.traits_after_edit(key, edit, &record);
                 mark.set_fence_expiry_after_key(self.records.expiry_time(&record));
-                let is_new_lock = traits.is_lock && before.is_none();
+                let is_new_lock = traits.is_pinned && before.is_none();
                 if (is_new_lock || is_new_fence) && self.pinned_usage_reaches(PINNED_PERCENT) {
-                    traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
+                    traits.is_pinned = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
                     if is_new_fence
                         || !self.format.has(Replay::PinReserve)
-                        || (traits.is_lock && self.pinned_usage_reaches(PINNED_PERCENT_MAX))
+                        || (traits.is_pinned && self.pinned_usage_reaches(PINNED_PERCENT_MAX))
                     {
                         self.cancel_load(key, edit, &mark);
                         return Ok(Some(Outcome::PinsFull));
@@ -199,14 +224,14 @@ impl BackingMachine {
                 || self.records.ttl_ms(self.now_ms, record) < Some(SESSION_TTL_MIN_MS)
                 || !key.as_str().contains(SESSION_NAME));
         let ends_pin = self.format.has(Replay::OverwriteEndsPin) && edit.is_unconditional_write();
-        let is_lock =
-            record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));
+        let is_pinned = record.could_be_lock()
+            && (is_taken || (!ends_pin && self.records.traits(key).is_pinned));
         match (&edit.kind, record.until) {
             (EditKind::Fill { stale_ms, .. }, Some(_)) => {
-                Traits { is_lock: false, stale_ms: *stale_ms }
+                Traits { is_pinned: false, stale_ms: *stale_ms }
             }
-            (EditKind::Touch, Some(_)) => Traits { is_lock, ..self.records.traits(key) },
-            _ => Traits { is_lock, stale_ms: 0 },
+            (EditKind::Touch, Some(_)) => Traits { is_pinned, ..self.records.traits(key) },
+            _ => Traits { is_pinned, stale_ms: 0 },
         }
     }
 
@@ -285,7 +310,7 @@ impl BackingMachine {
             return CommandResult::Is(false);
         }
         let up_to = self.version;
-        self.begin_removal(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
+        self.begin_removal(Removal { id, by: by.clone(), scope: scope.clone(), up_to }, up_to);
         CommandResult::Claimed(up_to)
     }
 
@@ -295,7 +320,8 @@ impl BackingMachine {
         let before = self.evicted;
         for (key, version) in keys {
             let is_same = self.records.by_key.get(key).is_some_and(|one| one.version == *version);
-            if self.policy == Some(Policy::Evict) && is_same && !self.records.traits(key).is_lock {
+            if self.policy == Some(Policy::Evict) && is_same && !self.records.traits(key).is_pinned
+            {
                 self.evict_key(key);
             }
         }

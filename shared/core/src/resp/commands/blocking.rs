@@ -6,13 +6,16 @@
 use std::time::Duration;
 
 use super::arguments::{MultiPop, parse_choice};
+use super::{Answer, Arguments, exactly};
 use crate::cache::collection::Kind;
+use crate::cache::keyspace::Keyspace;
 use crate::cache::stream::Transaction;
 use crate::cache::waiters::Demand;
 use crate::resp::call::Call;
 use crate::resp::keys::encode_cache_key;
-use crate::resp::number::{format_double, parse_timeout};
+use crate::resp::number::{format_double, parse_integer_argument, parse_timeout};
 use crate::resp::reply::Reply;
+use crate::resp::table::{Command, Intent, NONE};
 
 /// Maximum number of keys of a pop that blocks, because the node's replica is locked while the pop
 /// joins their queues.
@@ -21,6 +24,73 @@ pub const KEYS_MAX: usize = 4_096;
 /// than the reply that held them.
 const PUSH_BACK_ELEMENTS: usize = 256;
 const LIST_ENDS: [&str; 2] = ["left", "right"];
+
+/// Takes a blocking command, and runs it as a [provisional pop](crate::cache::pops). Replies with
+/// the id of the pop or nil, and the command's reply.
+pub(super) const POP: Command = Command::write("dsync.pop", -2, NONE, pop_provisionally);
+/// Takes the id of a provisional pop whose client has the elements.
+pub(super) const CONFIRM: Command =
+    Command::write("dsync.confirm", 2, NONE, |keyspace, id| end_pop(keyspace, id, true))
+        .with_intent(Intent::Shrink);
+/// Takes the id of a provisional pop, and puts its elements back.
+pub(super) const RETURN: Command =
+    Command::write("dsync.return", 2, NONE, |keyspace, id| end_pop(keyspace, id, false));
+
+/// Ends the transactions of a connection that has taken elements. Sidekiq moves a scheduled job, and
+/// gives up a running one, by a pop and a later push, which must not be refused in between.
+pub(super) const WORKER: Command = Command::write("dsync.worker", 1, NONE, |keyspace, _| {
+    keyspace.count_as_worker();
+    Ok(Reply::OK)
+})
+.with_intent(Intent::Shrink);
+
+impl Transaction {
+    /// Lets the transaction use the room that a full cache keeps for workers.
+    #[must_use]
+    pub fn of_worker(mut self) -> Self {
+        if self.may_add_data() {
+            let marker = Call::new(0, &[WORKER.name.as_bytes()]);
+            self.calls = self.calls.iter().cloned().chain([marker]).collect();
+        }
+        self
+    }
+
+    /// Removes the reply that [`Self::of_worker`] has caused. Returns whether a write has returned
+    /// data, which makes its connection a worker's.
+    pub fn finish_replies(&self, replies: &mut Vec<Reply>) -> bool {
+        if self.calls.last().is_some_and(|call| call.command().name == WORKER.name) {
+            replies.pop();
+        }
+        self.calls.iter().zip(replies).any(|(call, reply)| !call.is_read() && reply.has_data())
+    }
+}
+
+fn pop_provisionally(keyspace: &mut Keyspace<'_>, words: Arguments<'_>) -> Answer {
+    let pop =
+        BlockingPop::parse(&Call::new(keyspace.db(), words)).ok_or_else(Reply::syntax_error)?;
+    let replies = pop.attempt(false).calls.iter().map(|call| keyspace.execute(call)).collect();
+    let Taken { reply, undo, .. } = pop.taken(replies, false);
+    let key = undo.first().and_then(|call| call.keys().pop());
+    let id = key.map_or(Reply::Nil, |key| Reply::count(keyspace.record_pop(key, undo)));
+    Ok(Reply::Array(vec![id, reply]))
+}
+
+fn end_pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, is_delivered: bool) -> Answer {
+    let [id] = exactly(arguments)?;
+    keyspace.end_pop(parse_integer_argument(id)?.unsigned_abs(), is_delivered);
+    Ok(Reply::OK)
+}
+
+/// The result of an [attempt](BlockingPop::attempt).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Taken {
+    /// The reply for the client.
+    pub reply: Reply,
+    /// The command that confirms the delivery, if the pop is provisional.
+    pub confirm: Option<Call>,
+    /// The commands that put the elements back.
+    pub undo: Vec<Call>,
+}
 
 /// Where a command takes its elements from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,15 +189,38 @@ impl BlockingPop {
 
     /// Returns the transaction of one attempt. It reads the time to live of each key before the pop,
     /// because popping the last element deletes the key.
-    pub fn attempt(&self) -> Transaction {
+    pub fn attempt(&self, is_provisional: bool) -> Transaction {
+        if is_provisional {
+            let words: Vec<_> =
+                [POP.name.as_bytes()].into_iter().chain(self.call.words()).collect();
+            return Transaction::new([Call::new(self.call.db(), &words)]);
+        }
         let names = self.names.iter().filter(|_| !self.is_move());
         let reads = names.map(|name| Call::new(self.call.db(), &[b"pttl", name.as_slice()]));
         Transaction::new(reads.chain([self.call.clone()]).collect::<Vec<_>>())
     }
 
+    /// Interprets the replies to [`Self::attempt`].
+    pub fn taken(&self, mut replies: Vec<Reply>, is_provisional: bool) -> Taken {
+        let reply = replies.pop().unwrap_or(Reply::Nil);
+        if let (true, Reply::Array(parts)) = (is_provisional, &reply)
+            && let [id, reply] = parts.as_slice()
+        {
+            let end = |command: Command| {
+                let Reply::Integer(id) = id else { return None };
+                Some(Call::new(0, &[command.name.as_bytes(), id.to_string().as_bytes()]))
+            };
+            let undo = Vec::from_iter(end(RETURN));
+            return Taken { reply: reply.clone(), confirm: end(CONFIRM), undo };
+        }
+        let mut undo = self.push_back(&reply);
+        undo.extend(self.restore_expiry(&reply, &replies));
+        Taken { reply, confirm: None, undo }
+    }
+
     /// Returns the command that restores the time to live of the key in `reply`, if it had one.
     /// `ttls` are the replies to the reads of [`Self::attempt`].
-    pub fn restore_expiry(&self, reply: &Reply, ttls: &[Reply]) -> Option<Call> {
+    fn restore_expiry(&self, reply: &Reply, ttls: &[Reply]) -> Option<Call> {
         let Reply::Array(parts) = reply else { return None };
         let Reply::Bulk(key) = parts.first()? else { return None };
         let position = self.names.iter().position(|name| name.as_slice() == key.as_slice())?;
@@ -137,7 +230,7 @@ impl BlockingPop {
     }
 
     /// Returns the commands that put the elements of `reply` back where they came from.
-    pub fn push_back(&self, reply: &Reply) -> Vec<Call> {
+    fn push_back(&self, reply: &Reply) -> Vec<Call> {
         let (command, options, words_per_element): (&[u8], &[&[u8]], _) = match self.source {
             Source::Left => (b"lpush", &[], 1),
             Source::Right => (b"rpush", &[], 1),

@@ -64,7 +64,7 @@ fn delete(keyspace: &mut Keyspace<'_>, names: Arguments<'_>) -> Answer {
 
 fn evict(keyspace: &mut Keyspace<'_>, names: Arguments<'_>) -> Answer {
     for key in keyspace.keys(names)? {
-        keyspace.evict_outdated(&key);
+        keyspace.evict_outdated_now(&key);
     }
     Ok(Reply::OK)
 }

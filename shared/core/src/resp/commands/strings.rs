@@ -7,9 +7,8 @@ use std::ops::Range;
 use super::expiry::{EX, PX, Unit};
 use super::{Answer, Arguments, exactly, is_keyword, leading};
 use crate::cache::item::Expiry;
-use crate::cache::keyspace::Keyspace;
+use crate::cache::keyspace::{Keyspace, Method};
 use crate::cache::op::{Bytes, Key};
-use crate::cache::pins::Method;
 use crate::resp::number::{self, parse_float_argument, parse_integer_argument, saturating_i64};
 use crate::resp::reply::Reply;
 use crate::resp::table::{ALL, Command, Intent, ONE, PAIRS, TWO};
@@ -132,15 +131,14 @@ fn set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     let previous = returns_previous.then(|| keyspace.string(&key)).transpose()?;
     let is_set = when.holds(keyspace, &key)?;
     let method = match when {
-        When::Always if !keeps_ttl => Method::Overwrite,
-        When::Always | When::Present => Method::Replace,
+        When::Always | When::Present => Method::Overwrite,
         When::Absent => Method::Take,
         When::Equal(_) | When::Different(_) => Method::Edit,
     };
     if is_set {
         keyspace.set(&key, value.into(), method, expiry);
     } else if !keyspace.exists(&key) {
-        keyspace.delete(&key);
+        keyspace.forget(&key);
     }
     Ok(previous.map_or(if is_set { Reply::OK } else { Reply::Nil }, Reply::value))
 }
@@ -162,7 +160,7 @@ fn get_and_set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer 
     let [name, value] = exactly(arguments)?;
     let key = keyspace.key(name)?;
     let previous = keyspace.string(&key)?;
-    keyspace.set(&key, value.into(), Method::Replace, Expiry::Never);
+    keyspace.set(&key, value.into(), Method::Overwrite, Expiry::Never);
     Ok(Reply::value(previous))
 }
 
@@ -282,7 +280,7 @@ fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, sign: i64) -> Answ
     let key = keyspace.key(name)?;
     let now = keyspace.string(&key)?.map_or(Ok(0), |it| parse_integer_argument(it.as_slice()))?;
     let sum = now.checked_add(by).ok_or_else(Reply::overflow_error)?;
-    keyspace.set(&key, sum.to_string().as_bytes().into(), Method::Count, Expiry::Kept);
+    keyspace.set(&key, sum.to_string().as_bytes().into(), Method::Edit, Expiry::Kept);
     Ok(Reply::Integer(sum))
 }
 
@@ -291,7 +289,7 @@ fn add_float(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     let key = keyspace.key(name)?;
     let now = keyspace.string(&key)?.map_or(Ok(0.0), |it| parse_float_argument(it.as_slice()))?;
     let sum = Bytes::from(number::format_float_sum(now, parse_float_argument(by)?)?.as_bytes());
-    keyspace.set(&key, sum.clone(), Method::Count, Expiry::Kept);
+    keyspace.set(&key, sum.clone(), Method::Edit, Expiry::Kept);
     Ok(Reply::Bulk(sum))
 }
 

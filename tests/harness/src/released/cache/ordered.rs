@@ -36,7 +36,7 @@ const COMMANDS: [&str; 20] = [
     "PERSIST KEY",
 ];
 
-/// Commands of collections and pub/sub. They run in database 1, which they exempt from eviction.
+/// Commands of collections and pub/sub. They run in database 1.
 const COLLECTION_COMMANDS: [&str; 17] = [
     "HSET hash KEY 1 KEY 2",
     "HDEL hash KEY KEY",

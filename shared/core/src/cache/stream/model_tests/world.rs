@@ -47,6 +47,8 @@ pub(super) enum Workload {
     OneClient,
     /// Copies of a change with the same request id add 1 to this key, and other changes add 10.
     Retries(&'static str),
+    /// Like `OneClient`, with transactions of any kind. The list `jobs` has one element at first.
+    Late,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -65,7 +67,7 @@ pub(super) struct Setup {
 
 impl Setup {
     fn is_one_client(&self) -> bool {
-        self.workload == Workload::OneClient
+        matches!(self.workload, Workload::OneClient | Workload::Late)
     }
 
     /// Returns the letters that a request appends.
@@ -165,6 +167,8 @@ pub(super) struct World {
     pub(super) callers: Vec<Caller>,
     /// The letters that were appended so far, including those lost to expiry or a restore.
     pub(super) history: Vec<u8>,
+    /// Whether the list `jobs` existed when a caller last left.
+    pub(super) had_job_at_departure: bool,
     left: Faults,
     term: u64,
     cluster_ms: u64,
@@ -183,6 +187,7 @@ impl World {
             index_step: setup.is_stepwise.into(),
             callers: Vec::new(),
             history: Vec::new(),
+            had_job_at_departure: false,
             left: setup.faults,
             term: 1,
             cluster_ms: 0,
@@ -191,7 +196,15 @@ impl World {
         world.apply(vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }]);
         world.apply(vec![Command::Open]);
         world.run_for_other_client(1, &["set a  px 1000", "set b  px 1000", "set existing 0"]);
+        if setup.workload == Workload::Late {
+            world.run_for_other_client(3, &["rpush jobs job"]);
+        }
         world
+    }
+
+    /// Returns whether a key exists, whatever its type.
+    pub(super) fn exists(&self, name: &str) -> bool {
+        self.machine.0.records.by_key.get(&key(name)).is_some()
     }
 
     pub(super) fn value(&self, name: &str) -> Option<Vec<u8>> {
@@ -279,6 +292,7 @@ impl World {
                 let known = if lags { 0 } else { self.machine.0.latest_version() };
                 self.now_ms += 1;
                 self.callers.push(Caller::Waits(self.nodes[node].outbox.submit(
+                    0,
                     writes,
                     known,
                     self.now_ms,
@@ -398,6 +412,7 @@ impl World {
             return;
         }
         self.left.departures -= 1;
+        self.had_job_at_departure = self.exists("jobs");
         self.nodes[node].outbox.abandon(ticket);
         self.callers[request] = if withdraws { Caller::Withdrawn } else { Caller::Gone };
         if setup.is_one_client() {
@@ -424,7 +439,7 @@ impl World {
 
     fn run_for_other_client(&mut self, incarnation: u64, lines: &[&str]) {
         let mut outbox = Node::new(2, incarnation).outbox;
-        outbox.submit(vec![multi(lines)], 0, 0);
+        outbox.submit(0, vec![multi(lines)], 0, 0);
         let batch = WriteBatch { received_ms: self.now_ms, ..outbox.send(0).unwrap() };
         for entry in self.propose(batch).entries {
             self.apply(entry.commands);

@@ -339,9 +339,10 @@ impl BackingMachine {
     ) -> bool {
         let Outcome::NoRoom(bytes) = refusal else { return false };
         let can_fit = self.pinned_bytes().saturating_add(bytes) <= self.limit;
-        let evictable = &self.records.evictable;
-        let first = old_key_count(evictable.total()).saturating_sub(1);
-        let mut keys = [first, 0].into_iter().flat_map(|rank| evictable.merged_from(rank));
+        let evictable = self.records.unpinned();
+        let first = old_key_count(evictable.count()).saturating_sub(1);
+        let mut keys =
+            [first, 0].into_iter().flat_map(|rank| evictable.starting_at(rank)).map(|(_, key)| key);
         let victim = can_fit.then(|| keys.find(|key| !is_spared(key)).cloned()).flatten();
         drop(keys);
         victim.inspect(|key| self.evict_key(key)).is_some()
