@@ -37,8 +37,9 @@ free_port = _free_ports().__next__
 
 
 class Cluster:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, settings: dict[str, str] | None = None) -> None:
         self.folder = folder
+        self._settings = settings or {}
         self.ca = folder / "dsync.pem"
         self.ports = [free_port() for _ in range(3)]
         self.tokens: dict[str, str] = {}
@@ -58,11 +59,20 @@ class Cluster:
 
     def reset(self) -> None:
         """Undoes what the previous test has done."""
-        self._start_missing_nodes()
-        self.dsctl("cluster", "wait", "--for", "all-up", "--timeout", "60s")
+        self.restart()
         self.dsctl("cache", "set-policy", "evict")
         with self.connect(self.leader(), role="admin") as client:
             client.flushall()
+
+    def restart(self) -> None:
+        """Starts the nodes that were killed, and waits until all serve."""
+        self._start_missing_nodes()
+        self.dsctl("cluster", "wait", "--for", "all-up", "--timeout", "60s")
+
+    def freeze(self, node: int, seconds: float) -> None:
+        self._nodes[node].send_signal(signal.SIGSTOP)
+        time.sleep(seconds)
+        self._nodes[node].send_signal(signal.SIGCONT)
 
     def stop(self) -> None:
         for node in list(self._nodes):
@@ -87,7 +97,7 @@ class Cluster:
         return redis.Redis("127.0.0.1", self.ports[node], db, self.tokens[role], ssl=True, ssl_ca_certs=str(self.ca))
 
     def _start_missing_nodes(self) -> None:
-        common = {**self._secret, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(self._addresses)}
+        common = self._settings | {**self._secret, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(self._addresses)}
         for node in {0, 1, 2} - self._nodes.keys():
             own = {"NODE_ID": f"n{node}", "NODE_PORT": str(self.ports[node]), "DATA_DIR": f"n{node}"}
             with (self.folder / f"n{node}.log").open("a") as log:

@@ -11,7 +11,4 @@ INTERPRETERS = {".py": sys.executable, ".php": "php", ".rb": "ruby"}
 
 @pytest.mark.parametrize("program", sorted((HERE / "libraries").glob("with_*")), ids=lambda path: path.stem)
 def test_library(site: Site, program: Path) -> None:
-    if program.stem == "with_symfony_tags":
-        # Its adapter stores nothing in a Redis that may evict keys without a time to live.
-        site.cluster.dsctl("cache", "set-policy", "refuse")
     site.run(INTERPRETERS[program.suffix], program)

@@ -6,8 +6,12 @@ A producer pushes one job for each line of its input, and answers `ok` or `faile
 import json
 import os
 import sys
+import time
 import urllib.request
+from base64 import b64decode
+from collections.abc import Callable
 from contextlib import suppress
+from itertools import count, islice
 from pathlib import Path
 
 import pytest
@@ -65,6 +69,51 @@ def test_no_job_is_lost_with_the_leader(site: Site, name: str) -> None:
     assert before_the_kill < JOBS, "the kill came too late to test anything"
     assert len(accepted) >= JOBS - 5, "only pushes during the election may fail"
     assert len(done) == len(set(done)), "a job has run twice"
+
+
+@pytest.mark.parametrize("name", ["sidekiq", "celery"])
+def test_no_job_is_lost_with_the_node_of_its_worker(site: Site, name: str) -> None:
+    worker, producer = PROGRAMS[name]
+    faults = int(os.environ.get("FAULTS", "20"))
+    for node in range(3):
+        site.start(*worker, *(["--hostname", f"worker{node}@here"] if name == "celery" else []), node=node)
+    pushing = site.start(*producer, node=site.leader, is_piped=True)
+    assert pushing.stdin and pushing.stdout
+    # The producers schedule each number that ends in 9, and Sidekiq's scheduler does not use a blocking pop.
+    numbers = (str(10 * number) for number in count())
+    accepted: set[str] = set()
+
+    def has_run(jobs: int) -> Callable[[], bool]:
+        return lambda: len(site.done()) >= jobs
+
+    for fault in range(2 * faults):
+        before = len(site.done())
+        for number in islice(numbers, 150):
+            print(number, file=pushing.stdin, flush=True)
+            if pushing.stdout.readline() == "ok\n":
+                accepted.add(number)
+        wait_until(has_run(before + 1), site.done)
+        # The producer's next jobs arrive during the fault.
+        during = list(islice(numbers, 100))
+        print(*during, sep="\n", file=pushing.stdin, flush=True)
+        time.sleep(0.05)
+        if fault % 2:
+            site.cluster.freeze(fault % 3, 2.5)
+        else:
+            site.cluster.kill(fault % 3)
+        site.cluster.restart()
+        accepted |= {number for number in during if pushing.stdout.readline() == "ok\n"}
+
+    def is_done_or_unacknowledged() -> bool:
+        # Celery delivers a job that a worker has recorded again after an hour.
+        with site.cluster.connect(0) as client:
+            recorded = {str(json.loads(b64decode(json.loads(it)[0]["body"]))[0][0]) for it in client.hvals("unacked")}
+        return accepted <= set(site.done()) | recorded
+
+    wait_until(is_done_or_unacknowledged, lambda: f"lost: {accepted - set(site.done())}")
+    done = site.done()
+    print(f"{name}: {len(accepted)} accepted, {len(set(done))} run, {len(done) - len(set(done))} of them twice")
+    assert len(accepted) >= 300 * faults
 
 
 def test_celery_finishes_chains_and_chords_without_the_leader(site: Site) -> None:

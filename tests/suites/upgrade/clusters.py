@@ -95,6 +95,9 @@ class Cluster(ExitStack):
         secret.touch(0o600)
         secret.write_bytes(base64.b64encode(os.urandom(32)))
         self._variables = {"PATH": os.defpath, "HOME": str(self.folder), "CLUSTER_SECRET_FILE": str(secret)}
+        self._token = ""
+        #: Settings that nodes get at their next start.
+        self.settings: dict[str, str] = {}
         self.redis = Redis(self.folder / "redis", redis_port) if on_redis else None
         if self.redis:
             self.callback(self.redis.stop)
@@ -114,7 +117,7 @@ class Cluster(ExitStack):
 
     def start(self, programs: Path, *numbers: int) -> None:
         for number in numbers or self.numbers:
-            settings = self._variables | {
+            settings = self._variables | self.settings | {
                 "NODE_TYPE": "all",
                 "NODE_ID": f"node-{number}",
                 "NODE_PORT": str(self._ports[number - 1]),
@@ -155,6 +158,16 @@ class Cluster(ExitStack):
         ended = self.run(programs, *line.split(), "-o", "json", at=at)
         assert ended.returncode == 0, f"dsctl {line}: exit code {ended.returncode}\n{ended.stdout}{ended.stderr}"
         return json.loads(ended.stdout)
+
+    def pipe(self, programs: Path, number: int, commands: Iterable[str]) -> list[str]:
+        """Sends Redis commands to a node, and returns the lines of their replies."""
+        authority = self.folder / "dsync.pem"
+        if not authority.exists():
+            authority.write_text(self.run(programs, "ca").stdout)
+            self._token = self.ask(programs, "token create redis --role writer")["token"]
+        command = ["redis-cli", "--tls", "--cacert", str(authority), "-p", str(self._ports[number - 1])]
+        variables = os.environ | {"REDISCLI_AUTH": self._token}
+        return subprocess.check_output(command, env=variables, input="\n".join(commands), text=True).splitlines()
 
     def wait_for_all(self, programs: Path) -> None:
         until("all nodes listen", lambda: all(map(is_listening, self._ports)))

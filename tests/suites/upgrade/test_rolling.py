@@ -92,5 +92,40 @@ class OnRaft(UpgradeCase):
             self.assert_release_refuses_the_data(cluster, 1)
 
 
+class FullCache(UpgradeCase):
+    def test_a_declared_cache_takes_every_write_and_no_other_key_is_lost(self) -> None:
+        long_key = "template:" + "x" * 2000
+        with Cluster(3, on_redis=False) as cluster:
+            cluster.settings = {"CACHE_MEMORY_BYTES": "1MiB", "CACHE_EVICT": "1"}
+            self.found(cluster)
+
+            def overflow(programs: Path, number: int) -> None:
+                pages = [f"SETEX page{programs == NEW}{number}:{page} 600 {'x' * 10_000}" for page in range(150)]
+                self.assertEqual(cluster.pipe(programs, number, ["SELECT 1", *pages]), ["OK"] * 151)
+
+            # The list keeps the release from evicting in database 0.
+            cluster.pipe(OLD, 1, ["RPUSH jobs 1", "SETEX revoked 600 1", f"SET {long_key} kept"])
+            overflow(OLD, 1)
+            for number in cluster.numbers:
+                cluster.replace(NEW, number)
+                # A new leader writes beside the old nodes.
+                cluster.run(NEW, "raft", "transfer", "node-1", "--role", "cache")
+                overflow(NEW, number)
+            self.finish(cluster)
+            self.assertEqual(cluster.pipe(NEW, 1, ["LPOP jobs"]), ["1"])
+            for number in cluster.numbers:
+                overflow(NEW, number)
+            replies = cluster.pipe(NEW, 2, ["GET revoked", f"GET {long_key}", f"APPEND {long_key} !", "KEYS template:*"])
+            self.assertEqual(replies, ["1", "kept", "5", long_key])
+            self.assert_kept(cluster, NEW, "before")
+
+            # Nodes that have lost track of their data do not become a second cluster.
+            cluster.stop()
+            for number in cluster.numbers:
+                cluster.wipe(number)
+            cluster.start(NEW)
+            self.assertIn("nothing was founded", cluster.run(NEW, "cluster", "init").stderr)
+
+
 class OnRedis(OnRaft):
     on_redis = True
