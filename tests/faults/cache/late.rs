@@ -86,6 +86,15 @@ async fn work(c: u64, addresses: &[String], stop: &AtomicBool) -> History {
             }
         };
         history.abandoned += usize::from(reply.is_none());
+        let read = transaction([format!("MGET a{c} b{c}"), format!("LINDEX log{c} -1")]);
+        if let Some(reply) = attempt(address, &read, PAUSE / 20).await {
+            let values = numbers(&reply);
+            let is_whole = values.is_empty() || values == [values[0]; 3];
+            assert!(
+                is_whole || reply.starts_with('-'),
+                "L1, L5: a transaction ran in part: {reply}"
+            );
+        }
         sleep(Duration::from_millis(60)).await;
     }
     history

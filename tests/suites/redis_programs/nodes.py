@@ -97,12 +97,12 @@ class Cluster:
         return redis.Redis("127.0.0.1", self.ports[node], db, self.tokens[role], ssl=True, ssl_ca_certs=str(self.ca))
 
     def _start_missing_nodes(self) -> None:
-        common = self._settings | {**self._secret, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(self._addresses)}
+        common = {**self._secret, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(self._addresses)}
         for node in {0, 1, 2} - self._nodes.keys():
             own = {"NODE_ID": f"n{node}", "NODE_PORT": str(self.ports[node]), "DATA_DIR": f"n{node}"}
             with (self.folder / f"n{node}.log").open("a") as log:
                 self._nodes[node] = subprocess.Popen(
-                    [PROGRAMS / "dsd"], env=common | own, cwd=self.folder, stdout=log, stderr=log
+                    [PROGRAMS / "dsd"], env=common | self._settings | own, cwd=self.folder, stdout=log, stderr=log
                 )
 
 

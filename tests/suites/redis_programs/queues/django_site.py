@@ -1,4 +1,4 @@
-"""Caches as many bytes as its argument says in database 1, and keeps sessions and jobs in database 0. Prints the number of jobs."""
+"""Caches the given number of bytes in database 1, beside sessions and jobs in database 0. Prints the number of jobs."""
 
 import sys
 
