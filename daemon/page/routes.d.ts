@@ -19,7 +19,10 @@ interface Routes {
   "queue/dlq-errors": Scan<ErrorGroup>;
   "queue/job-show": JobStatus;
   "queue/cron-list": Page<Schedule>;
-  "cache/stats": { items: CacheStats[]; usage: Record<"keys" | "bytes" | "bytes_max" | "data_bytes" | "cached_bytes" | "evicted", number> | null };
+  "cache/stats": {
+    items: CacheStats[];
+    usage: Record<"keys" | "bytes" | "bytes_max" | "data_bytes" | "cached_bytes" | "evicted", number> | null;
+  };
   "cache/keys": Page<CacheKey>;
   "cache/inspect": CacheInspection;
   "cluster/status": { items: NodeStatus[]; processes?: NodeProcess[] };
