@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import count, islice
 from pathlib import Path
+from subprocess import Popen
 
 import pytest
 from nodes import HERE, Site, free_port, wait_until
@@ -24,6 +25,8 @@ ARQ_PYTHON = Path(os.environ["ARQ_PYTHON"])
 CELERY: Command = [sys.executable, "-m", "celery", "-A", "celery_jobs"]
 CELERY_WORKER: Command = [*CELERY, "worker", "--concurrency", "2", "--task-events"]
 JOBS = 300
+#: The number of kills, and of freezes.
+FAULTS = 20
 
 
 def python(*words: str) -> Command:
@@ -74,9 +77,15 @@ def test_no_job_is_lost_with_the_leader(site: Site, name: str) -> None:
 @pytest.mark.parametrize("name", ["sidekiq", "celery"])
 def test_no_job_is_lost_with_the_node_of_its_worker(site: Site, name: str) -> None:
     worker, producer = PROGRAMS[name]
-    faults = int(os.environ.get("FAULTS", "20"))
-    for node in range(3):
-        site.start(*worker, *(["--hostname", f"worker{node}@here"] if name == "celery" else []), node=node)
+    workers: dict[int, Popen[str]] = {}
+
+    def supervise() -> None:
+        # Celery's worker sometimes exits when it loses its connection.
+        for node in range(3):
+            if node not in workers or workers[node].poll() is not None:
+                options = ["--hostname", f"worker{node}@here"] if name == "celery" else []
+                workers[node] = site.start(*worker, *options, node=node)
+
     pushing = site.start(*producer, node=site.leader, is_piped=True)
     assert pushing.stdin and pushing.stdout
     # The producers schedule each number that ends in 9, and Sidekiq's scheduler does not use a blocking pop.
@@ -86,7 +95,8 @@ def test_no_job_is_lost_with_the_node_of_its_worker(site: Site, name: str) -> No
     def has_run(jobs: int) -> Callable[[], bool]:
         return lambda: len(site.done()) >= jobs
 
-    for fault in range(2 * faults):
+    for fault in range(2 * FAULTS):
+        supervise()
         before = len(site.done())
         for number in islice(numbers, 150):
             print(number, file=pushing.stdin, flush=True)
@@ -104,16 +114,17 @@ def test_no_job_is_lost_with_the_node_of_its_worker(site: Site, name: str) -> No
         site.cluster.restart()
         accepted |= {number for number in during if pushing.stdout.readline() == "ok\n"}
 
-    def is_done_or_unacknowledged() -> bool:
-        # Celery delivers a job that a worker has recorded again after an hour.
+    def missing() -> set[str]:
+        # Celery delivers a job that a worker has recorded in `unacked` again after an hour.
         with site.cluster.connect(0) as client:
-            recorded = {str(json.loads(b64decode(json.loads(it)[0]["body"]))[0][0]) for it in client.hvals("unacked")}
-        return accepted <= set(site.done()) | recorded
+            stored = [json.loads(it) for it in client.lrange("celery", 0, -1)]
+            stored += [json.loads(it)[0] for it in client.hvals("unacked")]
+        return accepted - {str(json.loads(b64decode(it["body"]))[0][0]) for it in stored} - set(site.done())
 
-    wait_until(is_done_or_unacknowledged, lambda: f"lost: {accepted - set(site.done())}")
+    wait_until(lambda: not missing(), lambda: f"lost: {missing()}")
     done = site.done()
     print(f"{name}: {len(accepted)} accepted, {len(set(done))} run, {len(done) - len(set(done))} of them twice")
-    assert len(accepted) >= 300 * faults
+    assert len(accepted) >= 300 * FAULTS
 
 
 def test_celery_finishes_chains_and_chords_without_the_leader(site: Site) -> None:
