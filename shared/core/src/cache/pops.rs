@@ -3,7 +3,7 @@
 //! A pop is *provisional* at first: its log entry also records how to undo it. The client's node
 //! confirms it with the connection's next write, or [`CONFIRM_AFTER`] the reply, and returns the
 //! elements if the client has left. The leader returns those of a pop that is still provisional
-//! after [`RETURN_AFTER_MS`], because its node has died, frozen or been cut off. So a fault may
+//! after six seconds, because its node has died, frozen or been cut off. So a fault may
 //! deliver an element twice, but loses none.
 
 use std::time::Duration;
