@@ -215,6 +215,7 @@ async fn check_native_protocol_access(nodes: &Nodes, refused: [&str; 2]) {
         assert!(open(token).await.is_err());
     }
     let lower = [
+        open(&token_with_right(Right::Monitor)).await.unwrap(),
         open(&token_with_right(Right::Reader)).await.unwrap(),
         open(&token_with_right(Right::Writer)).await.unwrap(),
     ];
