@@ -55,17 +55,30 @@ async fn work(c: u64, addresses: &[String], stop: &AtomicBool) -> History {
         let (set_a, set_b) = (format!("SET a{c} {n}"), format!("SET b{c} {n}"));
         let reply = match random.random_range(0..4) {
             0 => {
-                let reply = send(transaction([set_a, format!("RPUSH log{c} {n}"), set_b])).await;
+                let reply = send(transaction([
+                    set_a,
+                    format!("RPUSH log{c} {n}"),
+                    format!("EXPIRE log{c} 3600"),
+                    set_b,
+                ]))
+                .await;
                 history
                     .acknowledged
-                    .extend(reply.iter().filter(|it| it.starts_with("*3")).map(|_| n));
+                    .extend(reply.iter().filter(|it| it.starts_with("*4")).map(|_| n));
                 reply
             }
             1 => {
                 history.pipelines.push(n);
                 let log = |step| format!("RPUSH steps{c}:{n} {step}");
                 // All clients write the key in the middle, so a late write of it is often skipped.
-                send(vec![log(0), "INCR contended".to_owned(), log(1), log(2)]).await
+                send(vec![
+                    "SELECT 1".to_owned(),
+                    log(0),
+                    "INCR contended".to_owned(),
+                    log(1),
+                    log(2),
+                ])
+                .await
             }
             2 => {
                 let too_much = (0..3).map(|part| format!("SETRANGE large{part} 400000 x"));
@@ -130,10 +143,12 @@ async fn check(c: u64, history: &History, client: &mut Resp) {
     assert_eq!(values, [log[log.len() - 1]; 2], "L1, L5: a transaction ran in part");
     assert!(history.acknowledged.iter().all(|n| log.contains(n)), "{log:?}, {history:?}");
     assert_eq!(BTreeSet::from_iter(log).len(), log.len(), "a transaction ran twice: {log:?}");
+    client.expect(&[("SELECT 1", "+OK")]).await;
     for n in &history.pipelines {
         let steps = numbers(&client.ask(&format!("LRANGE steps{c}:{n} 0 -1")).await);
         assert!([0, 1, 2].starts_with(&steps), "L1: pipeline {n} ran the steps {steps:?}");
     }
+    client.expect(&[("SELECT 0", "+OK")]).await;
 }
 
 #[tokio::test]
